@@ -22,6 +22,9 @@ use crate::renewals::Liveness;
 /// An event about a member is sent again after this many ttls, if the journal still lacks it.
 const REPEAT_AFTER: u32 = 5;
 
+/// A new member has this many ttls to get in contact. Voters suspect it before it has even started.
+const JOINS_WITHIN: u32 = 5;
+
 /// The maximum length of the reason for a move, in bytes.
 const WHY_MAX: usize = 400;
 
@@ -43,6 +46,8 @@ struct Term {
     led_until: BootNanos,
     /// For each member, the time of its last confirmed renewal or of its daemon's start.
     last_renewal: BTreeMap<NodeId, BootNanos>,
+    /// When each new member first started, until it is in contact.
+    joining: BTreeMap<NodeId, BootNanos>,
     /// Each member's last confirmed renewal that contained a lease.
     last_lease_renewal: BTreeMap<NodeId, BootNanos>,
     /// The moves whose details are not reported yet. The key is the group of the move's
@@ -111,6 +116,9 @@ impl EventRecorder {
         for (node, member) in &state.members {
             if before.members.get(node).is_some_and(|was| was.incarnation < member.incarnation) {
                 term.last_renewal.insert(*node, now);
+            }
+            if member.incarnation > 0 && before.has_start(*node, 0) {
+                term.joining.insert(*node, now);
             }
         }
         if Arc::ptr_eq(&before.journal, &state.journal) || state.common_format() < EVENTS {
@@ -263,8 +271,13 @@ impl EventRecorder {
                 confirmed.since(heard.unwrap_or(term.elected)) > self.timing.ttl
             };
             let is_fresh = heard.is_some_and(|at| now.since(at) < self.timing.renew_interval);
+            let is_in_contact = reports.get(*node).is_some() && !is_overdue;
+            let is_late = |at: &BootNanos| now.since(*at) > self.timing.ttl * JOINS_WITHIN;
+            if is_in_contact || term.joining.get(node).is_some_and(is_late) {
+                term.joining.remove(node);
+            }
             match (reports.get(*node), is_absent) {
-                (None, false) if is_overdue => {
+                (None, false) if is_overdue && !term.joining.contains_key(node) => {
                     let ago = now.since(failed_at.or(heard).unwrap_or(term.led_until));
                     self.report_presence(*node, true, now, unix_ms.saturating_sub(ms(ago)));
                 }

@@ -201,3 +201,16 @@ fn excess_routine_events_are_counted_and_do_not_displace_other_events() {
     let left: Vec<_> = outbox.events().map(|event| &event.what).collect();
     assert_eq!(left, [&EventKind::Omitted { node: node(), count: 9968 }]);
 }
+
+#[test]
+fn a_new_member_has_some_time_to_get_in_contact() {
+    let mut bench = Bench::new();
+    let (name, address) = ("ds3".to_owned(), "ds3:7400".to_owned());
+    bench.commit(Command::Enrol { name, address, role: Role::Director, replaces: None });
+    let node = NodeId(bench.state.applied);
+    bench.commit(Command::Started { node, incarnation: 1, format: FORMAT });
+    for (after_ms, is_lost) in [(2000, false), (4000, true)] {
+        bench.renew(after_ms, DS2);
+        assert_eq!(bench.lines().contains(&"ds3 is unreachable".to_owned()), is_lost);
+    }
+}
