@@ -19,7 +19,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
         "Configure",
         &["apply", "confirm", "history", "export", "instance", "vs", "rs", "global", "timing"],
     ),
-    ("Monitor", &["health", "ipvs", "bfd"]),
+    ("Monitor", &["health", "alert", "ipvs", "bfd"]),
     ("Set up", &["secret", "import", "run", "init", "token", "join", "realserver", "static-pod"]),
     ("Manage members", &["member", "quorum", "certificate", "ca", "leave"]),
     ("Repair", &["doctor", "bundle", "close", "recover", "rejoin", "overrule"]),

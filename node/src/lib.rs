@@ -2,6 +2,7 @@
 //! for success, 1 for a refusal or failure (with one line on stderr), and 2 for a usage error. Only
 //! `health` differs.
 
+mod alert;
 mod args;
 mod bfd;
 mod bundle;
@@ -141,6 +142,7 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::OkToStop(args) => ok_to_stop::ok_to_stop(&target, args),
         Command::Pause(args) => members::pause(&target, args.duration, args.message, args.output),
         Command::Resume(output) => members::pause(&target, 0, None, output),
+        Command::Alert { command } => alert::alert(&target, &command),
         Command::Silence(args) => members::silence(&target, args),
     };
     done.map(|()| ExitCode::SUCCESS)

@@ -231,6 +231,10 @@ fn rebuild(
     state.predecessor = Some(Arc::new(proof));
     let store = founded.directory.store();
     store::create_recovered(&store, (founded.node, peer), survey.last, state)?;
+    // The new cluster then tells the end of the outage.
+    if let Some(alerts) = Directory::read_alerts(old.path()) {
+        Directory::save_alerts(&path, alerts.as_bytes())?;
+    }
     // With a non-zero incarnation, a missing store counts as data loss. The update also syncs the
     // store's directory entry.
     founded.directory.update(|settings| settings.incarnation = 1)?;

@@ -112,7 +112,9 @@ const MAX_MARKED_LINE: usize = 16 << 10;
 fn may_hold_secret(line: &str) -> bool {
     let mut words = line.split(|c: char| !c.is_alphanumeric() && c != '_');
     // `key` and `value` are the two spellings of an `auth_hmac` key.
-    words.any(|word| ["auth_pass", "key", "value", "webhook", "script_environment"].contains(&word))
+    let secret =
+        "auth_pass key value webhook slack ntfy alertmanager smtp_password script_environment";
+    words.any(|word| secret.split(' ').any(|name| name == word))
         // In a list of several lines, a webhook's URL stands without its setting's name.
         || line.contains("://")
         // So does an entry of `script_environment`.

@@ -139,7 +139,7 @@ impl Redactor {
                 None if text.chars().all(|c| c.is_alphanumeric() || c == '_') => text.to_owned(),
                 None => self.hide(text),
             },
-            "webhook" => {
+            "webhook" | "slack" | "ntfy" | "alertmanager" => {
                 // Some services put the token into the host's name.
                 let origin = public_part(text);
                 let host = origin.split(['/', ':']).nth(3).unwrap_or_default();
@@ -148,7 +148,7 @@ impl Redactor {
                 }
                 self.hide(text)
             }
-            "token_file" if text.starts_with('/') => text.to_owned(),
+            "token_file" | "smtp_password_file" if text.starts_with('/') => text.to_owned(),
             "url" | "url_at" | "api_url" | "metadata_url" | "path" | "client_check" => {
                 self.shorten(text, &public_part(text))
             }

@@ -3,6 +3,7 @@
 //! Nothing here opens a file, reads a clock or uses the network. States, reports and times are
 //! arguments, and results are return values.
 
+pub mod alerts;
 pub mod bootstrap;
 pub mod carry_over;
 pub mod catch_up;

@@ -222,6 +222,11 @@ pub(super) enum Command {
     ///
     /// Events are still recorded, and scripts still run.
     Silence(Silence),
+    /// Try the channels that alerts are sent to.
+    Alert {
+        #[command(subcommand)]
+        command: crate::alert::Alert,
+    },
     /// Show or change how quickly the cluster fails over.
     ///
     /// Changing the timing does not move any VIP.

@@ -31,6 +31,7 @@ mod shared_map;
 mod sorted;
 mod time;
 mod track;
+mod verdict;
 mod virtual_server;
 mod vrrp;
 mod zoned;
@@ -55,7 +56,7 @@ pub use fnv::fnv1a;
 pub use id::{Epoch, GroupId, NodeId, Revision};
 pub use load::{Dataplane, LvsTimeouts, SyncDaemon};
 pub use member::{Down, Eligibility, ForeignRouter, OtherClusters, Role, ScriptResult};
-pub use notify::{Alerts, Notify, SmtpServer};
+pub use notify::{Alerts, Notify, SmtpServer, SmtpTls};
 pub use overriding::{Override, Overrides, RealName, overridden_since};
 pub use port_set::{PortRange, PortSet};
 pub use route::{Network, Route, RouteKind, Rule};
@@ -68,6 +69,7 @@ pub use track::{
     ParamMatch, SyncGroup, SyncGroupDirector, TrackFile, TrackProcess, TrackScript, Tracking,
     Weight,
 };
+pub use verdict::HealthVerdict;
 pub use virtual_server::{
     Damping, Family, Forward, Fwmark, GroupEntry, Persistence, Protocol, RealServer, Scheduler,
     SchedulerFlags, Script, ServerKey, Service, SorryServer, Tunnel, TunnelChecksum, TunnelKind,

@@ -136,10 +136,66 @@ pub struct Alerts {
     /// URLs that receive every change as a JSON POST.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub webhook: Vec<SecretUrl>,
+    /// Default: [`Self::smtp_encryption`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub smtp_tls: Option<SmtpTls>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub smtp_user: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub smtp_password_file: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slack: Option<SecretUrl>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ntfy: Option<SecretUrl>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub alertmanager: Vec<SecretUrl>,
+    /// Runs for each alert of the verdict.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub alert_script: Option<Script>,
+    /// Default: [`Self::ALERT_DELAY_MS`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub alert_delay_ms: Option<u32>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub no_email_alerts: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub webhook_alerts: bool,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub fifo_alerts: bool,
 }
 
 impl Alerts {
     pub const NOTIFY_TIMEOUT_MS: u32 = 30_000;
+    pub const ALERT_DELAY_MS: u32 = 10_000;
+
+    #[must_use]
+    pub fn can_mail(&self) -> bool {
+        !self.notification_email.is_empty() && self.smtp_server.is_some()
+    }
+
+    /// A password is never sent unencrypted.
+    #[must_use]
+    pub fn smtp_encryption(&self) -> Option<SmtpTls> {
+        self.smtp_tls.or(self.smtp_user.as_ref().map(|_| SmtpTls::Starttls))
+    }
+
+    /// The names of the settings in use that concern alerts or secure mail. Neither keepalived nor
+    /// a format before 10 has them.
+    pub fn alert_settings_in_use(&self) -> impl Iterator<Item = &'static str> {
+        let all = [
+            ("smtp_tls", self.smtp_tls.is_some()),
+            ("smtp_user", self.smtp_user.is_some()),
+            ("smtp_password_file", self.smtp_password_file.is_some()),
+            ("slack", self.slack.is_some()),
+            ("ntfy", self.ntfy.is_some()),
+            ("alert_script", self.alert_script.is_some()),
+            ("alert_delay_ms", self.alert_delay_ms.is_some()),
+            ("alertmanager", !self.alertmanager.is_empty()),
+            ("no_email_alerts", self.no_email_alerts),
+            ("webhook_alerts", self.webhook_alerts),
+            ("fifo_alerts", self.fifo_alerts),
+        ];
+        all.into_iter().filter_map(|(name, is_set)| is_set.then_some(name))
+    }
 
     /// Only the settings that every script depends on: user, group and environment.
     #[must_use]
@@ -153,6 +209,14 @@ impl Alerts {
     }
 }
 
+/// How a connection to the mail relay is encrypted (RFC 8314).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SmtpTls {
+    Starttls,
+    Implicit,
+}
+
 /// A mail relay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -164,6 +228,14 @@ pub enum SmtpServer {
 impl SmtpServer {
     /// The standard SMTP port (RFC 5321, 4.5.4.2).
     pub const PORT: u16 = 25;
+
+    #[must_use]
+    pub fn host_and_port(&self) -> (String, u16) {
+        match self {
+            Self::Address(address) => (address.ip().to_string(), address.port()),
+            Self::Name { host, port } => (host.clone(), *port),
+        }
+    }
 
     #[must_use]
     pub fn new(host: &str, port: u16) -> Self {

@@ -17,6 +17,12 @@ impl SecretUrl {
     pub fn reveal(&self) -> &str {
         &self.0
     }
+
+    /// The file that holds the URL, if the setting is `file:PATH`.
+    #[must_use]
+    pub fn file(&self) -> Option<&str> {
+        self.0.strip_prefix("file:")
+    }
 }
 
 impl From<&str> for SecretUrl {

@@ -8,6 +8,7 @@
 //! node-key.pem   this node's key, which never leaves this directory
 //! hosts.json     the last addresses of members that are known by name
 //! last-match.json  what the cluster file held when it last matched the cluster
+//! alerts.json      the alerts that the cluster's log does not have yet
 //! attachments.json  the cloud addresses that were last seen on this director
 //! outages.json   when the running outages began
 //! store/         Raft's log, vote and snapshots
@@ -45,6 +46,7 @@ const SOCKET: &str = "control.sock";
 const LAST_MATCH: &str = "last-match.json";
 const ATTACHMENTS: &str = "attachments.json";
 const OUTAGES: &str = "outages.json";
+const ALERTS: &str = "alerts.json";
 const GUARD_LOCK: &str = "guard.lock";
 
 /// The size of `sockaddr_un.sun_path`, without the terminating NUL.
@@ -161,6 +163,17 @@ impl Directory {
         dir.join(OUTAGES)
     }
 
+    /// The record of the alerts that the cluster's log does not have yet, if it is readable.
+    #[must_use]
+    pub fn read_alerts(dir: &Path) -> Option<String> {
+        files::read(&dir.join(ALERTS)).ok()
+    }
+
+    /// Replaces that record, durably.
+    pub fn save_alerts(dir: &Path, record: &[u8]) -> Result<(), Error> {
+        files::write(dir, ALERTS, record)
+    }
+
     /// Whether `dir` holds a node, or the remains of a node that has run.
     #[must_use]
     pub fn is_occupied(dir: &Path) -> bool {
@@ -186,6 +199,7 @@ impl Directory {
             LAST_MATCH,
             ATTACHMENTS,
             OUTAGES,
+            ALERTS,
             HOSTS,
             SETTINGS,
             CA,

@@ -53,7 +53,8 @@ fn next_two(receiver: &Receiver<String>) -> [String; 2] {
     two
 }
 
-/// Starts an SMTP relay on port 25 of `host`. Returns a receiver of the mails' subjects.
+/// Starts an SMTP relay on port 25 of `host`. Returns a receiver of the mails' subjects, except
+/// those of the cluster's alerts.
 fn relay(host: &Host) -> Result<Receiver<String>> {
     let listener = host.enter(|| TcpListener::bind("0.0.0.0:25"))?.expect("a port");
     let (sender, receiver) = sync_channel(1024);
@@ -92,7 +93,7 @@ fn take_mail(mut stream: &TcpStream, sender: &SyncSender<String>) -> std::io::Re
             (None, Some(text)) => subject = Some(text.to_owned()),
             (Some(text), _) if line.starts_with(' ') => text.push_str(&line),
             _ => {
-                if let Some(text) = subject.take() {
+                if let Some(text) = subject.take().filter(|text| !text.contains("] Leasehold ")) {
                     let _ = sender.send(text);
                 }
             }

@@ -1,5 +1,6 @@
 //! What operators use: commands, the API, monitoring, notifications and keepalived.conf.
 
+mod alerts;
 mod api;
 mod bundle;
 mod conditions;

@@ -174,7 +174,7 @@ const VRRP: [(&str, &str); 22] = [
     ("a file with a relative path", "[file.f]\nfile = \"run/f\""),
     ("an address without an @", "[global.alerts]\nnotification_email = [\"root\"]"),
     ("a relay that is none", "[global.alerts]\nsmtp_server = \"mail example\""),
-    ("a webhook by TLS", "[global.alerts]\nwebhook = [\"https://example.org/\"]"),
+    ("a webhook by FTP", "[global.alerts]\nwebhook = [\"ftp://example.org/\"]"),
 ];
 
 fn vrrp(session: &mut Session) -> Result<()> {

@@ -114,6 +114,7 @@ pub(crate) fn global(global: &mut Global) {
     let timeout = &mut global.alerts.smtp_connect_timeout_ms;
     *timeout = timeout.filter(|timeout| *timeout != DEFAULT_SMTP_TIMEOUT_MS);
     global.alerts.notify_timeout_ms.take_if(|timeout| *timeout == Alerts::NOTIFY_TIMEOUT_MS);
+    global.alerts.alert_delay_ms.take_if(|delay| *delay == Alerts::ALERT_DELAY_MS);
 }
 
 /// Drops default values. Also drops a director's notify settings if they equal the instance's.

@@ -15,40 +15,11 @@ use serde::{Deserialize, Serialize};
 
 pub use absences::is_joining;
 pub use flapping::flapping;
+pub use leasehold_model::HealthVerdict;
 pub(crate) use survey::survey;
 
 /// The maximum number of conditions in a list, apart from the first of each code.
 pub(crate) const CONDITIONS_MAX: usize = 100;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum HealthVerdict {
-    Ok,
-    Degraded,
-    Down,
-}
-
-impl HealthVerdict {
-    #[must_use]
-    pub fn of(severity: Severity) -> Self {
-        match severity {
-            Severity::Notice => Self::Ok,
-            Severity::Down => Self::Down,
-            Severity::Warning
-            | Severity::Suspect
-            | Severity::Impaired
-            | Severity::Probation
-            | Severity::Behind
-            | Severity::Ineligible => Self::Degraded,
-        }
-    }
-
-    /// The exit status of a monitoring plugin.
-    #[must_use]
-    pub fn number(self) -> u8 {
-        self as u8
-    }
-}
 
 /// A condition with its scope and remedy. Equal conditions of several members and instances are
 /// listed once. The fields are in the order of the [status document](crate::status).
@@ -73,6 +44,11 @@ impl ListedCondition {
     /// The condition on one line: where, what, and what to do.
     #[must_use]
     pub fn line(&self) -> String {
+        format!("{}; {}", self.cause(), self.remedy)
+    }
+
+    /// Where and what.
+    pub(crate) fn cause(&self) -> String {
         let (instances, members) = (first_and_count(&self.instances), self.members.iter());
         let members = members.cloned().reduce(|all, next| format!("{all}, {next}"));
         let scope = match (instances, members) {
@@ -80,7 +56,7 @@ impl ListedCondition {
             (Some(scope), None) | (None, Some(scope)) => format!("{scope}: "),
             (None, None) => String::new(),
         };
-        format!("{scope}{}; {}", self.reason, self.remedy)
+        format!("{scope}{}", self.reason)
     }
 }
 
@@ -245,11 +221,7 @@ fn headline(
     }
     let unserved: BTreeSet<_> = down().flat_map(|condition| &condition.instances).collect();
     let served = instances.saturating_sub(unserved.len());
-    let (word, margin) = match (verdict, survives) {
-        (HealthVerdict::Down, _) => ("DOWN", None),
-        (HealthVerdict::Degraded, _) => ("DEGRADED", survives),
-        (HealthVerdict::Ok, _) => ("OK", survives),
-    };
+    let (word, margin) = (verdict.keyword(), survives.filter(|_| verdict != HealthVerdict::Down));
     let margin = match margin {
         None => String::new(),
         Some(0) => "; one more failure can cause an outage".to_owned(),

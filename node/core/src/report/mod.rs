@@ -47,6 +47,10 @@ pub enum Fact {
     Hooks(BTreeMap<String, String>),
     /// The held instances whose script for the takeover was killed, and is not retried.
     KilledScripts(Reasons),
+    /// The reason for each program.
+    UnstartableScripts(BTreeMap<String, String>),
+    /// The reason for each channel of alerts or notifications.
+    FailingChannels(BTreeMap<String, String>),
     Tracking {
         verdicts: BTreeMap<String, Verdict>,
         revision: Revision,
@@ -163,6 +167,8 @@ impl ReportWriter {
             }
             Fact::Hooks(failures) => self.replace_each(Code::HookFailed, &failures),
             Fact::KilledScripts(reasons) => self.replace_each(Code::NotifyKilled, &reasons),
+            Fact::UnstartableScripts(all) => self.replace_subjects(Code::NotifyCannotStart, &all),
+            Fact::FailingChannels(all) => self.replace_subjects(Code::ChannelFailing, &all),
             Fact::ServicesLate(instances) => self.handle_late(instances, now),
             Fact::RealServers { down, too_few } => {
                 let all = too_few.iter().map(|(name, found)| (Some(name.as_str()), found.clone()));
@@ -197,10 +203,7 @@ impl ReportWriter {
                 set(&mut report.secret_fingerprint, fingerprint)
                     .max(self.replace(&codes, fault.map(|fault| (None, fault))))
             }
-            Fact::PathsDown(lines) => {
-                let condition = |line| (None, Condition::new(Code::PathDown, line).about(line));
-                self.replace(&[Code::PathDown], lines.iter().map(condition))
-            }
+            Fact::PathsDown(all) => self.replace_subjects(Code::PathDown, all.iter().zip(&all)),
             Fact::Fork(all) => {
                 let all = all.iter().map(|(instance, found)| (instance.as_deref(), found.clone()));
                 self.replace(&[Code::Fork, Code::ForkLost], all)
@@ -266,6 +269,16 @@ impl ReportWriter {
         reasons: &BTreeMap<String, impl Clone + Into<Problem>>,
     ) -> Update {
         self.replace(&[code], of_instances(code, reasons))
+    }
+
+    /// Replaces conditions of the member. Each pair is a subject and a reason.
+    fn replace_subjects<'a>(
+        &mut self,
+        code: Code,
+        all: impl IntoIterator<Item = (&'a String, &'a String)>,
+    ) -> Update {
+        let condition = |(subject, why)| (None, Condition::new(code, why).about(subject));
+        self.replace(&[code], all.into_iter().map(condition))
     }
 
     fn replace_of_member(&mut self, code: Code, why: Option<impl Into<Problem>>) -> Update {

@@ -43,6 +43,7 @@ use crate::api::{http, metrics};
 use crate::director::guard::pipe::GuardPipe;
 use crate::director::{guard, lease, own_real_servers};
 use crate::member::datagrams::Sockets;
+use crate::member::delivery::Delivery;
 use crate::member::dial::Dialer;
 use crate::member::events::{self, Reporter};
 use crate::member::outages::OutageRecorder;
@@ -93,6 +94,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         state: paced(raft.state()),
         reporter: Reporter::new(settings.name.clone()),
         outages: saved_outages::restore(directory.path(), (settings.node, settings.incarnation)),
+        delivery: Delivery::new(report.clone()),
         orders,
         settings,
         timing,
@@ -100,7 +102,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         dialer: dialer.clone(),
         cluster_file: parts.cluster_file.map(|path| LocalFile::new(path, directory.path().into())),
     };
-    let (node, incarnation) = (raft.node(), daemon.settings.incarnation);
+    let run @ (node, incarnation) = (raft.node(), daemon.settings.incarnation);
     let outages = daemon.start_events(directory.path().into(), operators);
     daemon.start_probes(parts.holder_probe)?;
     let store = directory.store();
@@ -125,7 +127,6 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     let (control, ending) =
         daemon.control(daemon.view(address.clone()), Probe::new(&store), parts.unfit);
     daemon.start_operator_tasks(&control, operators);
-    let run = (node, incarnation);
     tokio::spawn(timing::save_changes(address.clone(), daemon.state.clone(), timing, run));
     let serving = daemon.serve(control.clone(), voter, ending, listeners, parts.socket, operators);
     let stopped = serving.stop.subscribe();
@@ -190,6 +191,7 @@ struct Daemon {
     orders: mpsc::Sender<Order>,
     reporter: Reporter,
     outages: Outages,
+    delivery: Delivery,
     cluster_file: Option<Arc<LocalFile>>,
 }
 
@@ -300,6 +302,7 @@ impl Daemon {
     fn start_operator_tasks(&self, control: &ControlService, operators: &Handle) {
         operators.spawn(crate::api::grpc::status::state_dump::on_signal(control.clone()));
         operators.spawn(crate::api::grpc::timing::change::tune(control.clone()));
+        operators.spawn(crate::api::grpc::alerts::run(control.clone(), self.state.clone()));
         operators.spawn(reload::on_sighup(control.clone()));
         if control.view.is_director {
             operators.spawn(confirm::revert_when_due(self.raft.clone(), self.settings.incarnation));
@@ -382,6 +385,7 @@ impl Daemon {
             authors: Authors::default(),
             file: self.cluster_file.clone(),
             writers: Arc::default(),
+            delivery: self.delivery.clone(),
             tracked: self.channels.tracked.reader(),
             sources: dialer.sources.clone(),
             pace: self.pace.clone(),

@@ -7,6 +7,7 @@ pub(crate) mod client_probes;
 pub(crate) mod clones;
 pub mod cluster_file;
 pub(crate) mod datagrams;
+pub(crate) mod delivery;
 pub mod dial;
 pub(crate) mod disk_space;
 pub(crate) mod dns;

@@ -201,6 +201,10 @@ codes! {
         "remove the cause, which the director's log shows, or move the instance";
     NotifyKilled, "notify_killed", Warning, [],
         "raise `notify_timeout_ms` or repair the script, and then move the instance";
+    NotifyCannotStart, "notify_cannot_start", Warning, [],
+        "repair the script or its user, and then `touch` the script";
+    ChannelFailing, "channel_failing", Notice, [],
+        "correct or remove it in `[global.alerts]`, and run `leasehold alert test`";
     AddressConflict, "address_conflict", Warning, [],
         "remove the address from that machine";
     ForeignMaster, "foreign_master", Warning, [],

@@ -95,6 +95,7 @@ impl State {
             Command::Pause(change) => self.change_pause(at, change),
             Command::CommonResults { revision, results } => self.add_results(*revision, results),
             Command::ClientRecords { revision, records } => self.set_records(*revision, records),
+            Command::Alert(alert) => self.record_alert(alert),
             Command::Silence(silence) => set(&mut self.silence, silence.clone()),
         }
     }

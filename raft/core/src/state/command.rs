@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::format::{first, is_first};
 use super::{
-    Cause, ClientRecords, CommonResults, CredentialChange, ForkId, Forks, JournalRecord, Note,
-    Origin, Part, PauseChange, Retiring, Silence, TimingSource, Winner,
+    Alert, Cause, ClientRecords, CommonResults, CredentialChange, ForkId, Forks, JournalRecord,
+    Note, Origin, Part, PauseChange, Retiring, Silence, TimingSource, Winner,
 };
 use crate::lease::Timing;
 
@@ -213,6 +213,8 @@ pub enum Command {
         node: NodeId,
         key: Option<String>,
     },
+    /// Record an alert, or its deliveries. Since format 10.
+    Alert(Arc<Alert>),
     /// Replace these groups' records, unless the configuration has changed. Since format 10.
     ClientRecords {
         revision: Revision,

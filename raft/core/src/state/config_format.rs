@@ -7,7 +7,7 @@ use leasehold_model::{
     VirtualServer,
 };
 
-use super::format::{CHANGES, FIRST, SHARED};
+use super::format::{ALERTS, CHANGES, FIRST, SHARED};
 
 /// The first format with endpoints, roles, tracking per director, client certificates for checks,
 /// `retry_notify_master`, `auth_hmac`, `source_nat` and port sets.
@@ -20,6 +20,7 @@ const NEVER_HOLDS: u8 = 9;
 
 pub(super) fn format_of_change(change: &Change) -> u8 {
     match change {
+        Change::Global(global) if global_needs_format_10(global) => ALERTS,
         Change::Global(global) if global_needs_format_9(global) => NEVER_HOLDS,
         Change::Instance(_, Some(instance)) if instance_needs_format_9(instance) => NEVER_HOLDS,
         Change::Instance(name, Some(_)) | Change::SyncGroup(name, Some(_))
@@ -53,6 +54,11 @@ pub(super) fn needs_format_9(config: &Config) -> bool {
     global_needs_format_9(&config.global)
         || config.instances.values().any(instance_needs_format_9)
         || names.any(|name| name_needs_format_9(name))
+}
+
+pub(super) fn global_needs_format_10(Global { alerts, .. }: &Global) -> bool {
+    alerts.alert_settings_in_use().next().is_some()
+        || alerts.webhook.iter().any(|url| !url.reveal().starts_with("http://"))
 }
 
 fn global_needs_format_9(global: &Global) -> bool {
@@ -117,6 +123,9 @@ fn real_server_needs_format_8(real: &RealServer) -> bool {
 
 /// The earliest format that supports every setting in `config`.
 pub(super) fn format_of(config: &Config) -> u8 {
+    if global_needs_format_10(&config.global) {
+        return ALERTS;
+    }
     if needs_format_9(config) {
         return NEVER_HOLDS;
     }

@@ -5,7 +5,7 @@
 //! once all members read its format.
 
 use super::config_format::{
-    format_of, format_of_change, has_shared, need_format_8, needs_format_9,
+    format_of, format_of_change, global_needs_format_10, has_shared, need_format_8, needs_format_9,
 };
 use super::{Command, JournalRecord, Member, State};
 use crate::lease::Timing;
@@ -29,11 +29,14 @@ use crate::lease::Timing;
 ///    [`Command::AutoQuorum`], [`Command::CaughtUp`], [`Command::Yield`], a recovered cluster's
 ///    predecessor, transactions, unconfirmed changes, and events about forks;
 /// 10. [`Command::Forks`], [`Command::Overrule`], [`Command::ClientRecords`], checkpoints,
-///     earlier predecessors, and outages that the new holder records.
+///     alerts, earlier predecessors, and outages that the new holder records.
 pub const FORMAT: u8 = 10;
 
 /// The first format in which a fork closes only what is contested.
 pub const VERDICTS: u8 = 10;
+
+/// The first format with [`Command::Alert`] and the settings of alerts.
+pub const ALERTS: u8 = 10;
 
 /// The first format with [`Command::ClientRecords`].
 pub const CLIENT_RECORDS: u8 = 10;
@@ -97,6 +100,7 @@ impl Command {
             Self::Asked { command, .. } if **command == Self::AutoQuorum => LINEAGE,
             Self::Pause(_) | Self::CommonResults { .. } => LINEAGE,
             Self::Asked { command, .. } if let Self::Pause(_) = &**command => LINEAGE,
+            Self::Alert(_) => ALERTS,
             Self::ClientRecords { .. } => CLIENT_RECORDS,
             Self::Record { news } if news.iter().any(JournalRecord::has_precision) => OUTAGES,
             Self::Credentials(_) | Self::Enrol { .. } | Self::OwnRealServers { .. } => CREDENTIALS,
@@ -181,6 +185,14 @@ impl State {
         if !self.client_records.is_empty() {
             return CLIENT_RECORDS;
         }
+        let draft = self.draft.iter().map(|draft| &*draft.config);
+        let documents: Vec<_> =
+            self.history.documents().chain(draft).chain([&*self.config]).collect();
+        if !self.alerts.is_empty()
+            || documents.iter().any(|config| global_needs_format_10(&config.global))
+        {
+            return ALERTS;
+        }
         if self.unconfirmed.is_some() {
             return SAFE_CHANGES;
         }
@@ -193,9 +205,7 @@ impl State {
         {
             return LINEAGE;
         }
-        let draft = self.draft.iter().map(|draft| &*draft.config);
-        let documents: Vec<_> =
-            self.history.documents().chain(draft).chain([&*self.config]).collect();
+
         if documents.iter().copied().any(needs_format_9) {
             return LINEAGE;
         }

@@ -365,6 +365,7 @@ impl State {
             | Command::Address { .. }
             | Command::Asked { .. }
             | Command::Shortened { .. }
+            | Command::Alert(_)
             | Command::ClientRecords { .. }
             | Command::CommonResults { .. }
             | Command::RenewWithVoters

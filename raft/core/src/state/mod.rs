@@ -4,6 +4,7 @@
 //! or connectivity is made before the entry is proposed.
 
 mod address;
+mod alerts;
 mod apply;
 mod claims;
 mod client_checks;
@@ -45,6 +46,7 @@ use std::sync::Arc;
 use leasehold_model::{Config, GroupId, NodeId, Overrides, Revision, Role, SharedMap, pairs};
 use serde::{Deserialize, Serialize};
 
+pub use alerts::{ALERTS_KEPT, Alert, AlertLog};
 pub use claims::{Claim, Claims};
 pub use client_checks::{ClientRecord, ClientRecords};
 pub use command::{Command, Entry, Outcome};
@@ -54,8 +56,8 @@ pub use draft::{Draft, NextStep, Part, is_small};
 pub use event::{Event, EventKind, JournalRecord, Move, MoveDetails, OperatorAction};
 pub use forks::{ForkId, Forks, RECOVER_COMMANDS, Verdict, VerdictKind, Winner};
 pub use format::{
-    CHANGES, CLIENT_RECORDS, CREDENTIALS, EVENTS, FIRST, FORMAT, LINEAGE, OUTAGES, VERDICTS,
-    VOTER_RENEWALS,
+    ALERTS, CHANGES, CLIENT_RECORDS, CREDENTIALS, EVENTS, FIRST, FORMAT, LINEAGE, OUTAGES,
+    VERDICTS, VOTER_RENEWALS,
 };
 pub use history::{
     BYTES_KEPT, History, MESSAGE_MAX, Note, Origin, REVISIONS_KEPT, RevisionNotFound, RevisionView,
@@ -138,6 +140,8 @@ pub struct State {
     pub client_check_failures: BTreeSet<(GroupId, NodeId)>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub client_records: Arc<ClientRecords>,
+    #[serde(default, skip_serializing_if = "AlertLog::is_empty")]
+    pub alerts: AlertLog,
     /// `None` while the cluster still uses its initial timing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retimed: Option<TimingChange>,

@@ -15,6 +15,7 @@ impl Command {
         match self {
             Self::Leases { changes } => changes.iter().any(Self::needs_director),
             Self::CaughtUp { key, .. } => key.is_some(),
+            Self::Alert(alert) => alert.needs_director(),
             Self::Pause(change) => !matches!(change, PauseChange::Countdown { .. }),
             Self::Grant { .. }
             | Self::ClientRecords { .. }
@@ -59,7 +60,8 @@ impl Command {
         }
     }
 
-    /// Whether `witness` may ask the leader for this command: an event, or a fact about itself.
+    /// Whether `witness` may ask the leader for this command: an event, an alert, or a fact about
+    /// itself.
     #[must_use]
     pub fn may_come_from_witness(&self, witness: NodeId) -> bool {
         if let Self::Started { node, .. }
@@ -70,7 +72,7 @@ impl Command {
         {
             return *node == witness;
         }
-        matches!(self, Self::Record { .. })
+        matches!(self, Self::Record { .. } | Self::Alert(_)) && !self.needs_director()
     }
 }
 

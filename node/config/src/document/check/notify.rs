@@ -41,9 +41,8 @@ impl Check {
         if let Some(half) = half {
             self.at(half, |check| check.no_mail(&format!("{half} alone has no effect")));
         }
-        for url in &alerts.webhook {
-            self.at_path(&["webhook", url.reveal()], |check| check.webhook(url));
-        }
+        self.login(alerts);
+        self.channels(alerts);
         self.fifos(alerts);
         self.environment(&alerts.script_environment);
         if let Some(timeout) = alerts.notify_timeout_ms {
@@ -54,6 +53,42 @@ impl Check {
         {
             if let Some(user) = user {
                 self.at(name, |check| check.user(name, user));
+            }
+        }
+    }
+
+    fn login(&mut self, alerts: &Alerts) {
+        let (user, file) = ("smtp_user", "smtp_password_file");
+        match (&alerts.smtp_user, &alerts.smtp_password_file) {
+            (Some(_), Some(path)) => self.at(file, |check| check.absolute(file, path)),
+            (Some(_), None) => {
+                self.error_at(user, "smtp_user has no password", "set smtp_password_file too")
+            }
+            (None, Some(_)) => self.error_at(file, "the password has no user", "set smtp_user too"),
+            (None, None) => {}
+        }
+    }
+
+    fn channels(&mut self, alerts: &Alerts) {
+        for (name, urls) in [("webhook", &alerts.webhook), ("alertmanager", &alerts.alertmanager)] {
+            for url in urls {
+                self.at_path(&[name, url.reveal()], |check| check.webhook(url));
+            }
+        }
+        self.if_set("slack", alerts.slack.as_ref(), Self::webhook);
+        self.if_set("ntfy", alerts.ntfy.as_ref(), Self::webhook);
+        self.if_set("alert_script", alerts.alert_script.as_ref(), Self::program);
+        if let Some(delay) = alerts.alert_delay_ms {
+            self.limit("alert_delay_ms", delay, &(1000..=3_600_000));
+        }
+        for (name, needed, is_missing) in [
+            ("webhook_alerts", "webhook", alerts.webhook_alerts && alerts.webhook.is_empty()),
+            ("fifo_alerts", "notify_fifo", alerts.fifo_alerts && alerts.notify_fifo.is_none()),
+        ] {
+            if is_missing {
+                self.at(name, |check| {
+                    check.warn(format!("{name} has no effect without {needed}"), "")
+                });
             }
         }
     }
@@ -131,13 +166,15 @@ impl Check {
     }
 
     fn webhook(&mut self, url: &SecretUrl) {
-        let hint = "for example http://127.0.0.1:8080/leasehold";
+        let hint = "for example https://example.org/leasehold, or file:/etc/leasehold/url";
         let odd = |c: char| c.is_whitespace() || c.is_control();
-        if url.reveal().starts_with("https://") {
-            let message = format!("{url} uses https, which is not supported for webhooks");
-            self.error(message, "use an http:// URL of a local proxy that adds TLS");
-        } else if url.reveal().strip_prefix("http://").is_none_or(|rest| rest.is_empty()) {
-            self.error(format!("{url:?} is not an http:// URL"), hint);
+        if let Some(path) = url.file() {
+            if !path.starts_with('/') {
+                self.error("the URL's file has no absolute path", hint);
+            }
+        } else if !matches!(url.reveal().split_once("://"), Some(("http" | "https", rest)) if !rest.is_empty())
+        {
+            self.error("the URL does not begin with http:// or https:// and a host", hint);
         } else if url.reveal().contains(odd) {
             self.error(format!("{url:?} contains a space or a control character"), hint);
         }
@@ -175,8 +212,4 @@ impl Check {
             self.error(format!("{what} {path:?} is not an absolute path"), "begin the path with /");
         }
     }
-}
-
-pub(super) fn can_mail(alerts: &Alerts) -> bool {
-    !alerts.notification_email.is_empty() && alerts.smtp_server.is_some()
 }

@@ -3,7 +3,6 @@
 use leasehold_model::{Config, Damping, Protocol, Scheduler, ServiceMatch, VirtualServer};
 
 use super::Check;
-use super::notify::can_mail;
 use crate::document::MAX_LVS_TIMEOUT_S;
 use crate::document::canonical::flag_words;
 use crate::document::checks;
@@ -118,7 +117,7 @@ impl Check {
     }
 
     pub(super) fn alert(&mut self, config: &Config, alert: Option<bool>) {
-        if alert == Some(true) && !can_mail(&config.global.alerts) {
+        if alert == Some(true) && !config.global.alerts.can_mail() {
             self.at("smtp_alert", |check| check.no_mail("smtp_alert has no effect"));
         }
     }

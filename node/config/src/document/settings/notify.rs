@@ -1,6 +1,6 @@
 //! Notification: the scripts of instances and sync groups, and `[global.alerts]`.
 
-use leasehold_model::{Alerts, Notify, Script, SmtpServer};
+use leasehold_model::{Alerts, Notify, Script, SmtpServer, SmtpTls};
 
 use crate::document::codec::*;
 use crate::document::mail;
@@ -61,6 +61,14 @@ pub(super) fn alerts() -> Settings<Alerts> {
             text().or("`leasehold@` and the director's name").alias("notification_email_from"),
         /// The mail relay: `"HOST:PORT"`, or `"HOST"` for port 25.
         smtp_server: relay().optional().alias("smtp_server"),
+        /// Encrypts mail, and verifies the relay's certificate. Port 587 usually needs `starttls`,
+        /// and port 465 `implicit`.
+        smtp_tls: choice([("starttls", SmtpTls::Starttls), ("implicit", SmtpTls::Implicit)])
+            .or("`starttls` with `smtp_user`, or else no encryption"),
+        /// The name with which to log in at the mail relay.
+        smtp_user: text().optional(),
+        /// A file on each host that holds the password of `smtp_user`.
+        smtp_password_file: text().optional(),
         /// How long to wait for the mail relay.
         smtp_connect_timeout_ms: number(1..=3_600_000).or("30000").alias("smtp_connect_timeout"),
         /// The host name that is sent in the HELO command to the mail relay.
@@ -73,9 +81,26 @@ pub(super) fn alerts() -> Settings<Alerts> {
             .alias("smtp_alert_checker"),
         /// Sends no mail on entering the FAULT state.
         no_email_faults: boolean().alias("no_email_faults"),
-        /// `http://` URLs. Every state change is sent to each URL as a JSON POST request. A
-        /// `user:password@` is sent as basic authorization.
+        /// Sends no mail when the cluster's verdict changes.
+        no_email_alerts: boolean(),
+        /// HTTP or HTTPS URLs. Every state change is sent to each URL as a JSON POST request. A
+        /// `user:password@` is sent as basic authorization. `"file:PATH"` reads the URL from a file
+        /// on each host.
         webhook: set(super::secret_url()),
+        /// Also sends alerts of the cluster's verdict to each `webhook`.
+        webhook_alerts: boolean(),
+        /// Also writes alerts of the cluster's verdict to `notify_fifo`.
+        fifo_alerts: boolean(),
+        /// Runs on one director for each alert of the cluster's verdict.
+        alert_script: script().optional(),
+        /// The URL of a Slack incoming webhook that gets alerts, or `"file:PATH"`.
+        slack: super::secret_url().optional(),
+        /// The URL of an ntfy topic that gets alerts, or `"file:PATH"`.
+        ntfy: super::secret_url().optional(),
+        /// The base URLs of the Alertmanagers that get alerts. Each can be `"file:PATH"`.
+        alertmanager: set(super::secret_url()),
+        /// How long a fault must last before an alert is sent.
+        alert_delay_ms: number(1000..=3_600_000).or("10000"),
     }
 }
 

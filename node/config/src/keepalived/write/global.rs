@@ -78,10 +78,6 @@ impl Writer<'_> {
 
     fn alerts(&mut self, alerts: &Alerts) {
         let Alerts {
-            script_user: _,
-            script_group: _,
-            script_environment: _,
-            notify_timeout_ms: _,
             notify_fifo,
             notify_fifo_script,
             vrrp_notify_fifo,
@@ -97,15 +93,13 @@ impl Writer<'_> {
             smtp_alert_checker,
             no_email_faults,
             webhook,
+            ..
         } = alerts;
         self.recipients(notification_email);
         let from = notification_email_from.as_deref();
         self.text("notification_email_from", from);
         if let Some(server) = smtp_server {
-            let (host, port) = match server {
-                SmtpServer::Address(at) => (at.ip().to_string(), at.port()),
-                SmtpServer::Name { host, port } => (host.clone(), *port),
-            };
+            let (host, port) = server.host_and_port();
             let port = if port == SmtpServer::PORT { String::new() } else { format!(" {port}") };
             let line = words::word(&host).map(|host| format!("{host}{port}"));
             self.value("smtp_server", "smtp_server", line);
@@ -124,6 +118,9 @@ impl Writer<'_> {
             self.text(name, pipe.as_deref());
             let script = format!("{name}_script");
             self.script(&script, reader.as_ref());
+        }
+        for name in alerts.alert_settings_in_use() {
+            self.leave_out(name, "keepalived has no such setting");
         }
         if !webhook.is_empty() {
             self.leave_out(

@@ -12,16 +12,16 @@ use leasehold_node_core::tracking::Facts;
 use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::control_server::Control;
 use leasehold_proto::control::{
-    ApplyRequest, ApplyResponse, ChangeMemberRequest, CompareClusterFileRequest,
+    AlertResult, ApplyRequest, ApplyResponse, ChangeMemberRequest, CompareClusterFileRequest,
     CompareClusterFileResponse, ConfirmRequest, CreateTokenRequest, CreateTokenResponse, Done,
     DrainRequest, EditRequest, EventsRequest, ExplainRequest, ExplainResponse, ExportRequest,
     ExportResponse, HistoryRequest, HistoryResponse, HostReportRequest, HostReportResponse,
     KernelTableRequest, KernelTableResponse, ListCredentialsRequest, ListCredentialsResponse,
     MoveRequest, OutlookRequest, OutlookResponse, OverrideRealServerRequest, OverruleRequest,
     PauseRequest, PreflightRequest, PreflightResponse, RegisterCertificateRequest, ReloadRequest,
-    RevokeCertificateRequest, RevokeTokenRequest, RollbackRequest, SetQuorumRequest,
-    SetTimingRequest, SilenceRequest, StatusRequest, StatusResponse, SurveyRequest, SurveyResponse,
-    WatchRequest,
+    RevokeCertificateRequest, RevokeTokenRequest, RollbackRequest, SendAlertRequest,
+    SetQuorumRequest, SetTimingRequest, SilenceRequest, StatusRequest, StatusResponse,
+    SurveyRequest, SurveyResponse, TestAlertsRequest, TestAlertsResponse, WatchRequest,
 };
 use leasehold_raft::identity::{Caller, Identity};
 use leasehold_raft::lease::Profile;
@@ -40,6 +40,7 @@ use super::forwarding::peers::Peers;
 use super::status::events;
 use super::status::view::View;
 use super::transport::author::Authors;
+use crate::member::delivery::Delivery;
 
 #[derive(Clone)]
 pub(crate) struct ControlService {
@@ -48,6 +49,7 @@ pub(crate) struct ControlService {
     pub(crate) identity: Arc<Identity>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) authors: Authors,
+    pub(crate) delivery: Delivery,
     pub(crate) disk: Probe,
     pub(crate) last_disk_test: Arc<Mutex<Option<DiskTest>>>,
     /// The profiles that this node can't run with, and why.
@@ -189,6 +191,14 @@ impl Control for ControlService {
     async fn silence(&self, request: Request<SilenceRequest>) -> Reply<Done> {
         let author = self.authors.of(&request, "").await?;
         self.set_silence(request.into_inner(), &author).await
+    }
+
+    async fn test_alerts(&self, _: Request<TestAlertsRequest>) -> Reply<TestAlertsResponse> {
+        self.send_test_alerts().await
+    }
+
+    async fn send_alert(&self, request: Request<SendAlertRequest>) -> Reply<AlertResult> {
+        self.send_for_peer(request.into_inner()).await
     }
 
     async fn measure_timing(&self, request: Request<SurveyRequest>) -> Reply<SurveyResponse> {

@@ -4,6 +4,7 @@
 //! [`config`], [`maintenance`], [`members`], [`status`] or [`timing`]. A handler that needs the
 //! leader reaches it through [`forwarding`].
 
+pub(crate) mod alerts;
 pub mod config;
 pub(crate) mod control;
 mod errors;

@@ -69,6 +69,7 @@ impl Daemon {
             server_changes: server_changes.1,
             reporter: self.reporter.clone(),
             report: self.report.clone(),
+            delivery: self.delivery.clone(),
             tallies: channels.tallies.writer(),
         })?;
         let inputs = vrrp::Inputs {

@@ -48,7 +48,7 @@ impl Sink {
         FAILURES[self as usize].load(Ordering::Relaxed)
     }
 
-    pub(super) fn failed(self) {
+    pub(crate) fn failed(self) {
         FAILURES[self as usize].fetch_add(1, Ordering::Relaxed);
     }
 }

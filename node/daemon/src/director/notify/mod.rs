@@ -16,6 +16,7 @@ mod sinks;
 #[cfg(test)]
 mod tests;
 mod transition;
+mod unstartable;
 mod webhook;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,6 +34,7 @@ use leasehold_raft::clock::unix_ms;
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
 
+use crate::member::delivery::Delivery;
 use crate::member::events::Reporter;
 use crate::support::paced::Paced;
 use crate::support::wake;
@@ -56,6 +58,7 @@ pub(crate) struct Inputs {
     pub(crate) server_changes: ServerChanges,
     pub(crate) reporter: Reporter,
     pub(crate) report: ReportSender,
+    pub(crate) delivery: Delivery,
     /// The transition counters, for metrics.
     pub(crate) tallies: watch::Sender<Tallies>,
 }
@@ -138,6 +141,8 @@ struct NotifyThread {
 
 impl NotifyThread {
     fn new(inputs: Inputs) -> Self {
+        let failed_starts = unstartable::spawn(&inputs);
+        let sinks = Sinks::new(&inputs.delivery, &failed_starts);
         Self {
             inputs,
             notifier: Notifier::default(),
@@ -146,7 +151,7 @@ impl NotifyThread {
             notified: Default::default(),
             never_served: BTreeSet::new(),
             health_ended: false,
-            sinks: Sinks::new(),
+            sinks,
         }
     }
 

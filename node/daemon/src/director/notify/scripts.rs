@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use super::Sink;
 use super::notification::{Call, Key, Notification, NotificationKind};
 use super::retries::Retries;
+use super::unstartable::FailedStarts;
 use crate::director::script::{self, Ended, Job};
 use crate::support::wake;
 
@@ -70,6 +71,7 @@ pub(super) struct Scripts {
     dropped: u64,
     masters: BTreeMap<Key, Mastership>,
     pub(super) retries: Retries<Planned>,
+    pub(super) failed_starts: FailedStarts,
 }
 
 impl Scripts {
@@ -87,6 +89,7 @@ impl Scripts {
             dropped: 0,
             masters: BTreeMap::new(),
             retries: Retries::new(),
+            failed_starts: FailedStarts::default(),
         }
     }
 
@@ -227,6 +230,7 @@ impl Scripts {
         let Some(key) = self.running_keys.remove(&id) else { return };
         if let Ok((_, (planned, ended))) = ended {
             report(&planned, &ended);
+            self.failed_starts.handle_end(&planned.job, &ended);
             if let Some(takeover) = planned.takeover {
                 let failure =
                     (ended != Ended::Exited(0)).then(|| format!("{} {ended}", planned.setting));

@@ -16,7 +16,9 @@ use super::mail::{self, Mail, Mailed};
 use super::notification::{Category, Key, Keys, Notification, NotificationKind};
 use super::queue::Queue;
 use super::scripts::{PARALLEL, Scripts};
+use super::unstartable::FailedStarts;
 use super::webhook;
+use crate::member::delivery::Delivery;
 
 /// The minimum time between two starts of real-server or quorum scripts. Thousands of real servers
 /// may change state at once.
@@ -43,6 +45,7 @@ pub(super) struct Sinks {
 /// The queues and state for one category of events: VRRP or LVS.
 struct CategorySinks {
     scripts: Scripts,
+    delivery: Delivery,
     mails: Arc<Queue<Mail>>,
     mailed: Mailed,
     /// During a silence: the latest notification for each key, to be mailed afterwards.
@@ -59,11 +62,16 @@ struct Pipe {
 }
 
 impl Sinks {
-    pub(super) fn new() -> Self {
+    pub(super) fn new(delivery: &Delivery, failed_starts: &FailedStarts) -> Self {
         let mut tasks = JoinSet::new();
+        let mut category = |apart, starting| {
+            let mut scripts = Scripts::new(apart, starting);
+            scripts.failed_starts = failed_starts.clone();
+            CategorySinks::new(scripts, delivery.clone(), &mut tasks)
+        };
         Self {
-            vrrp: CategorySinks::new(Duration::ZERO, &VRRP_STARTING, &mut tasks),
-            lvs: CategorySinks::new(LVS_START_INTERVAL, &LVS_STARTING, &mut tasks),
+            vrrp: category(Duration::ZERO, &VRRP_STARTING),
+            lvs: category(LVS_START_INTERVAL, &LVS_STARTING),
             states: States::default(),
             pipes: BTreeMap::new(),
             leaving: BTreeMap::new(),
@@ -191,11 +199,12 @@ impl Sinks {
 }
 
 impl CategorySinks {
-    fn new(scripts_apart: Duration, starting: &'static Semaphore, tasks: &mut JoinSet<()>) -> Self {
+    fn new(scripts: Scripts, delivery: Delivery, tasks: &mut JoinSet<()>) -> Self {
         let mails = Queue::new("mail", QUEUE_CAPACITY);
-        tasks.spawn(mail::run(mails.clone()));
+        tasks.spawn(mail::run(mails.clone(), delivery.clone()));
         Self {
-            scripts: Scripts::new(scripts_apart, starting),
+            scripts,
+            delivery,
             mails,
             mailed: Mailed::default(),
             held: None,
@@ -235,7 +244,7 @@ impl CategorySinks {
                 continue;
             }
             let queue = Queue::new("webhook", QUEUE_CAPACITY);
-            tasks.spawn(webhook::run(url.clone(), queue.clone()));
+            tasks.spawn(webhook::run(url.clone(), queue.clone(), self.delivery.clone()));
             self.webhooks.insert(url.clone(), queue);
         }
     }

@@ -61,7 +61,7 @@ pub(crate) struct Job {
 
 /// The user and group of a program. The names are resolved at each start, because accounts may
 /// change while the daemon runs.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct RunAs {
     /// `None` means `keepalived_script` if that user exists, and otherwise `nobody`.
     pub(crate) user: Option<String>,
@@ -439,7 +439,7 @@ fn default_account() -> Result<Account, StartError> {
 
 /// Finds the program. A name with a slash is a path, relative to `/`; other names are searched in
 /// `PATH`.
-fn find(name: &str) -> Result<PathBuf, StartError> {
+pub(crate) fn find(name: &str) -> Result<PathBuf, StartError> {
     if name.contains('/') {
         return Ok(Path::new("/").join(name));
     }

@@ -119,14 +119,26 @@ fn new_settings_and_names_need_format_9_whole_as_changes_and_in_a_snapshot() {
         json!({"global": {"alerts": {"script_environment": ["A"]}}}),
         json!({"global": {"lvs_sync_daemon": {"interface": "a", "interface_at": {"ds1": "b"}}}}),
     ] {
-        let config: leasehold_model::Config = serde_json::from_value(document.clone()).unwrap();
-        let (empty, note) = (crate::state::State::default(), crate::state::Note::default);
-        let parts = empty.parts(&config, note(), 1 << 20).into_iter();
-        assert_eq!(parts.map(|part| Command::Revise(part).format()).max(), Some(9), "{document}");
-        assert_eq!(Command::apply_whole(config.clone(), None, note()).format(), 9, "{document}");
-        let state = crate::state::State { config: config.into(), ..empty };
-        assert_eq!(state.format(), 9, "{document}");
+        assert_format(&document, 9);
     }
+}
+
+#[test]
+fn the_settings_of_alerts_need_format_10() {
+    use serde_json::json;
+    for alerts in [json!({"slack": "file:/a"}), json!({"webhook": ["https://a"]})] {
+        assert_format(&json!({"global": {"alerts": alerts}}), 10);
+    }
+}
+
+fn assert_format(document: &serde_json::Value, format: u8) {
+    let config: leasehold_model::Config = serde_json::from_value(document.clone()).unwrap();
+    let (empty, note) = (crate::state::State::default(), crate::state::Note::default);
+    let parts = empty.parts(&config, note(), 1 << 20).into_iter();
+    assert_eq!(parts.map(|part| Command::Revise(part).format()).max(), Some(format), "{document}");
+    assert_eq!(Command::apply_whole(config.clone(), None, note()).format(), format, "{document}");
+    let state = crate::state::State { config: config.into(), ..empty };
+    assert_eq!(state.format(), format, "{document}");
 }
 
 #[test]

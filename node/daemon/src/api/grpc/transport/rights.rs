@@ -42,10 +42,11 @@ fn is_open_to_witness(call: &str) -> bool {
 fn check(own: NodeRights, caller: Option<&Caller>, path: &str) -> Result<(), Status> {
     let call = path.rsplit('/').next().unwrap_or(path);
     // On a witness, these calls apply nothing.
-    let is_own_file = own == NodeRights::Witness && matches!(call, "Reload" | "CompareClusterFile");
+    let is_local =
+        own == NodeRights::Witness && matches!(call, "Reload" | "CompareClusterFile" | "SendAlert");
     if (own == NodeRights::Witness || matches!(caller, Some(Caller::Witness(_))))
         && !is_open_to_witness(call)
-        && !is_own_file
+        && !is_local
     {
         return Err(Status::permission_denied(WITNESS_REFUSAL));
     }

@@ -234,7 +234,7 @@ async fn a_new_reader_gets_nothing_until_the_old_reader_has_exited() {
     let instance = |state| {
         bench::change("VI_1", state, 7, &Notify::default()).notification(&Alerts::default())
     };
-    let mut sinks = Sinks::new();
+    let mut sinks = Sinks::new(&Default::default(), &Default::default());
     let global = follow(&mut sinks, alerts("old")).await;
     sinks.notify(instance(State::Backup), &global).await;
     assert_eq!(sink.next().await, "old INSTANCE \"VI_1\" BACKUP 100");
@@ -258,7 +258,7 @@ async fn changing_the_script_group_does_not_resend_the_states() {
     let instance = |state| {
         bench::change("VI_1", state, 7, &Notify::default()).notification(&Alerts::default())
     };
-    let mut sinks = Sinks::new();
+    let mut sinks = Sinks::new(&Default::default(), &Default::default());
     let global = follow(&mut sinks, alerts(None)).await;
     made(&path).await;
     let mut lines = lines_of(&path);
@@ -293,7 +293,7 @@ async fn a_path_shared_by_vrrp_and_lvs_gets_each_line_once() {
         bench::change("VI_1", state, 7, &Notify::default()).notification(&Alerts::default())
     };
 
-    let mut sinks = Sinks::new();
+    let mut sinks = Sinks::new(&Default::default(), &Default::default());
     let global = follow(&mut sinks, "both", "both").await;
     let (all, both) = (folder.path().join("all"), folder.path().join("both"));
     made(&all).await;

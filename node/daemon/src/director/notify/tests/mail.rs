@@ -160,7 +160,7 @@ fn no_state_is_mailed_twice_in_a_row() {
 async fn a_mail_reaches_the_relay_whole() {
     let (server, mut received) = relay(vec!["250 ok"]).await;
     let queue = Queue::new("mail", 8);
-    let task = tokio::spawn(run(queue.clone()));
+    let task = tokio::spawn(run(queue.clone(), Default::default()));
     queue.push(compose(&mut Mailed::default(), &change(State::Master), &global(server)).unwrap());
     queue.close();
     let session = next(&mut received).await;
@@ -188,7 +188,7 @@ async fn a_mail_reaches_the_relay_whole() {
 async fn a_temporary_smtp_error_is_retried_and_a_permanent_error_is_not() {
     let (server, mut received) = relay(vec!["451 later", "550 no", "250 ok"]).await;
     let queue = Queue::new("mail", 8);
-    let task = tokio::spawn(run(queue.clone()));
+    let task = tokio::spawn(run(queue.clone(), Default::default()));
     let (global, mut mailed) = (global(server), Mailed::default());
     queue.push(compose(&mut mailed, &change(State::Backup), &global).unwrap());
     queue.push(compose(&mut mailed, &change(State::Master), &global).unwrap());
@@ -206,7 +206,7 @@ async fn a_relay_that_sends_no_banner_times_out() {
     let mut global = global(SmtpServer::Address(listener.local_addr().unwrap()));
     global.alerts.smtp_connect_timeout_ms = Some(50);
     let queue = Queue::new("mail", 8);
-    let task = tokio::spawn(run(queue.clone()));
+    let task = tokio::spawn(run(queue.clone(), Default::default()));
     queue.push(compose(&mut Mailed::default(), &change(State::Master), &global).unwrap());
     let (first, _) = timeout(LONG, listener.accept()).await.expect("it connects").unwrap();
     // A second connection shows that the first attempt has timed out.
@@ -224,7 +224,7 @@ async fn an_unresponsive_relay_does_not_delay_a_stop() {
     for server in [silent.local_addr().unwrap(), gone] {
         let global = global(SmtpServer::Address(server));
         let queue = Queue::new("mail", 8);
-        let task = tokio::spawn(run(queue.clone()));
+        let task = tokio::spawn(run(queue.clone(), Default::default()));
         let mut mailed = Mailed::default();
         for state in [State::Backup, State::Master, State::Stop] {
             queue.push(compose(&mut mailed, &change(state), &global).unwrap());

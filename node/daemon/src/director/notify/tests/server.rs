@@ -247,7 +247,7 @@ async fn real_servers_whose_scripts_hang_hold_up_no_instance() {
         alerts: Alerts { script_user: Some(user().name), ..Alerts::default() },
         ..Global::default()
     };
-    let mut sinks = Sinks::new();
+    let mut sinks = Sinks::new(&Default::default(), &Default::default());
     for number in 0..u16::try_from(2 * PARALLEL).unwrap() {
         let mut down = change(number, false);
         down.event.script = Some(shell("exec tail -f /dev/null"));

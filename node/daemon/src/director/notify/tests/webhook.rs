@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use super::bench::{LONG, notification};
 use crate::director::notify::queue::Queue;
 use crate::director::notify::webhook;
+use crate::member::delivery::{Delivery, Post};
 
 /// Starts a server that replies to each request with the next status in `answers`; 0 means no
 /// reply. The returned channel yields the head and body of each request.
@@ -60,7 +61,7 @@ async fn next(requests: &mut mpsc::Receiver<(String, Value)>) -> (String, Value)
 async fn a_notification_is_posted_as_json_and_retried_after_an_error() {
     let (url, mut requests) = server(vec![500, 200, 204]).await;
     let queue = Queue::new("webhook", 8);
-    let task = tokio::spawn(webhook::run(url, queue.clone()));
+    let task = tokio::spawn(webhook::run(url, queue.clone(), Delivery::default()));
     queue.push(notification("VI_1", State::Master, 42, &Notify::default()));
     queue.push(notification("VI_1", State::Backup, 42, &Notify::default()));
     let (head, body) = next(&mut requests).await;
@@ -83,7 +84,7 @@ async fn a_notification_is_posted_as_json_and_retried_after_an_error() {
 async fn after_three_failed_attempts_the_next_notification_is_posted() {
     let (url, mut requests) = server(vec![500, 503, 404, 200]).await;
     let queue = Queue::new("webhook", 8);
-    let task = tokio::spawn(webhook::run(url, queue.clone()));
+    let task = tokio::spawn(webhook::run(url, queue.clone(), Delivery::default()));
     queue.push(notification("VI_1", State::Master, 42, &Notify::default()));
     queue.push(notification("VI_2", State::Master, 43, &Notify::default()));
     for name in ["VI_1", "VI_1", "VI_1", "VI_2"] {
@@ -97,7 +98,7 @@ async fn after_three_failed_attempts_the_next_notification_is_posted() {
 async fn a_server_that_does_not_answer_is_asked_again() {
     let (url, mut requests) = server(vec![0, 200]).await;
     let queue = Queue::new("webhook", 8);
-    let task = tokio::spawn(webhook::run(url, queue.clone()));
+    let task = tokio::spawn(webhook::run(url, queue.clone(), Delivery::default()));
     let began = tokio::time::Instant::now();
     queue.push(notification("VI_1", State::Master, 42, &Notify::default()));
     next(&mut requests).await;
@@ -111,7 +112,7 @@ async fn a_server_that_does_not_answer_is_asked_again() {
 async fn an_unresponsive_server_does_not_delay_a_stop() {
     let (url, _told) = server(vec![0, 0]).await;
     let queue = Queue::new("webhook", 8);
-    let task = tokio::spawn(webhook::run(url, queue.clone()));
+    let task = tokio::spawn(webhook::run(url, queue.clone(), Delivery::default()));
     queue.push(notification("VI_1", State::Master, 42, &Notify::default()));
     queue.push(notification("VI_1", State::Stop, 42, &Notify::default()));
     queue.close();
@@ -119,12 +120,10 @@ async fn an_unresponsive_server_does_not_delay_a_stop() {
 }
 
 #[tokio::test]
-async fn only_http_urls_are_accepted() {
-    for url in ["https://127.0.0.1/", "nonsense", "/path", "ftp://127.0.0.1/x"] {
-        let queue = Queue::new("webhook", 8);
-        queue.push(notification("VI_1", State::Master, 42, &Notify::default()));
-        // The task exits at once, although the queue is still open.
-        timeout(LONG, webhook::run(url.into(), queue)).await.expect("refused");
+async fn only_http_and_https_urls_are_accepted() {
+    for url in ["nonsense", "/path", "ftp://127.0.0.1/x"] {
+        let posted = Delivery::default().post(&url.into(), Post::json(String::new())).await;
+        assert!(posted.unwrap_err().to_string().contains("no valid http:// or https:// URL"));
     }
 }
 

@@ -40,6 +40,7 @@ impl Daemon {
         let (lower_adverts, heard) = mpsc::channel(8);
         let (line, server_changes) = server_changes();
         let inputs = Inputs {
+            delivery: Default::default(),
             report: leasehold_node_lease::ReportSender::default(),
             reporter: crate::member::events::Reporter::default(),
             tallies: watch::Sender::default(),

@@ -1,0 +1,57 @@
+//! The destinations of alerts.
+
+use std::collections::BTreeMap;
+
+use leasehold_model::{Alerts, Script, SecretUrl};
+use leasehold_raft_core::state::Alert;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Channel {
+    Mail,
+    Post(PostFormat, SecretUrl),
+    Script(Script),
+    Fifo(String),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PostFormat {
+    Webhook,
+    Slack,
+    Ntfy,
+    Alertmanager,
+}
+
+impl Channel {
+    /// The channels that get alerts, by name. A name contains no secret.
+    #[must_use]
+    pub fn all(settings: &Alerts) -> BTreeMap<String, Self> {
+        let post = |format| move |url: &SecretUrl| Self::Post(format, url.clone());
+        let [script, fifo] = Alert::LOCAL_CHANNELS;
+        let single = [
+            ("mail", (settings.can_mail() && !settings.no_email_alerts).then_some(Self::Mail)),
+            ("slack", settings.slack.as_ref().map(post(PostFormat::Slack))),
+            ("ntfy", settings.ntfy.as_ref().map(post(PostFormat::Ntfy))),
+            (script, settings.alert_script.clone().map(Self::Script)),
+            (fifo, settings.notify_fifo.clone().filter(|_| settings.fifo_alerts).map(Self::Fifo)),
+        ];
+        let single =
+            single.into_iter().filter_map(|(name, channel)| Some((name.to_owned(), channel?)));
+        let webhooks = settings.webhook.iter().filter(|_| settings.webhook_alerts);
+        let webhooks = (0..).map(webhook_name).zip(webhooks.map(post(PostFormat::Webhook)));
+        let managers = settings.alertmanager.iter().map(post(PostFormat::Alertmanager));
+        let managers = (1..).map(|nth| format!("alertmanager {nth}")).zip(managers);
+        single.chain(webhooks).chain(managers).collect()
+    }
+
+    /// A witness runs no script, and has no FIFO.
+    #[must_use]
+    pub fn needs_director(&self) -> bool {
+        matches!(self, Self::Script(_) | Self::Fifo(_))
+    }
+}
+
+/// The name of the entry of `webhook` at `index`.
+#[must_use]
+pub fn webhook_name(index: usize) -> String {
+    format!("webhook {}", index + 1)
+}

@@ -1,0 +1,40 @@
+//! Alerts of the cluster's verdict: who sends them, when, and with what text.
+//!
+//! The *sender* is the leader, and each member without a quorum. Its [`FaultWatch`] compares the
+//! faults with those of the latest alert, and its [`Schedule`] retries each channel. Alerts and their
+//! deliveries go to the replicated [`AlertLog`] afterwards, so no alert waits for a commit. A member
+//! keeps what it could not record, and hands that over when the quorum is back.
+
+mod channel;
+mod message;
+mod schedule;
+#[cfg(test)]
+mod tests;
+mod watch;
+
+use leasehold_model::NodeId;
+use leasehold_raft_core::state::{ALERTS, AlertLog, State};
+
+pub use channel::{Channel, PostFormat, webhook_name};
+pub use message::{Labels, Message};
+pub use schedule::{Attempt, Schedule};
+pub use watch::{FaultWatch, Observation};
+
+/// Whether a member that has a quorum is the sender.
+#[must_use]
+pub fn is_sender(state: &State, node: NodeId, leads: bool, unrecorded: &AlertLog) -> bool {
+    if state.common_format() >= ALERTS {
+        return leads;
+    }
+    // During an upgrade nothing is recorded, and the leader may know no alerts. So the first member
+    // that does is the sender, and each member finishes the incident that it has begun.
+    let mut members = state.members.iter();
+    let first = members.find(|(_, member)| {
+        member.format >= ALERTS && !state.journal.absent.contains_key(&member.name)
+    });
+    first.is_some_and(|(first, _)| *first == node)
+        || unrecorded
+            .alerts()
+            .last()
+            .is_some_and(|last| !last.faults.is_empty() || !last.undelivered.is_empty())
+}

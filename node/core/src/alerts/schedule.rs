@@ -1,0 +1,105 @@
+//! Decides which alert a channel is given next, and when.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_model::{Backoff, BootNanos, HealthVerdict};
+use leasehold_raft_core::state::{Alert, AlertLog};
+
+use super::{Channel, PostFormat};
+
+/// The first delay is also the pause between two messages, as Slack asks.
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+
+/// Quicker retries with a wrong password could lock the account.
+const RETRY_REFUSED_AFTER: Duration = Duration::from_secs(300);
+
+/// The time that the previous sender gets to record its last delivery.
+const TAKE_OVER_AFTER: Duration = Duration::from_secs(3);
+
+/// Alertmanager ends an alert that is not repeated, by default after five minutes.
+const REPEAT_EVERY: Duration = Duration::from_secs(60);
+
+const GIVE_UP_AFTER_MS: u64 = 86_400_000;
+
+/// The result of trying a channel.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Attempt {
+    /// The server has answered, and will answer the same again.
+    Refused,
+    Failed,
+    Delivered,
+}
+
+/// The deliveries to one channel.
+#[derive(Debug, Default)]
+pub struct Schedule {
+    sender_since: Option<BootNanos>,
+    has_quorum: bool,
+    is_running: bool,
+    failures: u32,
+    due: BootNanos,
+    repeat_at: BootNanos,
+    next_number: u64,
+}
+
+impl Schedule {
+    pub fn handle_role(&mut self, is_sender: bool, has_quorum: bool, now: BootNanos) {
+        self.has_quorum = has_quorum;
+        self.sender_since = self.sender_since.or(Some(now)).filter(|_| is_sender);
+    }
+
+    /// The cause of the failures may have gone.
+    pub fn retry_now(&mut self) {
+        (self.failures, self.due) = (0, BootNanos::default());
+    }
+
+    /// The alert to deliver now. The caller then reports the result with [`Self::handle_attempt`].
+    pub fn poll(
+        &mut self,
+        (name, channel): (&String, &Channel),
+        log: &AlertLog,
+        now: BootNanos,
+        unix_ms: u64,
+    ) -> Option<Arc<Alert>> {
+        if self.is_running || now.since(self.sender_since?) < TAKE_OVER_AFTER {
+            return None;
+        }
+        // The news may be that the relay's VIP is back.
+        if std::mem::replace(&mut self.next_number, log.next_number()) != self.next_number {
+            self.retry_now();
+        }
+        let waiting = log.alerts().iter().find(|alert| {
+            alert.undelivered.contains(name) && alert.unix_ms.abs_diff(unix_ms) < GIVE_UP_AFTER_MS
+        });
+        let repeats =
+            matches!(channel, Channel::Post(PostFormat::Alertmanager, _)) && now >= self.repeat_at;
+        let firing = log.alerts().last().filter(|last| {
+            repeats && last.verdict != HealthVerdict::Ok && last.is_own_view != self.has_quorum
+        });
+        let alert = waiting.or(firing).filter(|_| now >= self.due)?;
+        self.is_running = true;
+        Some(alert.clone())
+    }
+
+    /// Returns whether the channel is done with `alert`. A refused alert does not hold up a newer.
+    pub fn handle_attempt(
+        &mut self,
+        alert: &Alert,
+        attempt: Attempt,
+        log: &AlertLog,
+        now: BootNanos,
+    ) -> bool {
+        let is_latest = log.alerts().last().is_some_and(|last| last.is_same(alert));
+        let pause = match attempt {
+            Attempt::Failed => Some(RETRY.delay(self.failures)),
+            Attempt::Refused if is_latest => Some(RETRY_REFUSED_AFTER),
+            Attempt::Refused | Attempt::Delivered => None,
+        };
+        self.is_running = false;
+        self.failures = pause.map_or(0, |_| self.failures.saturating_add(1));
+        (self.due, self.repeat_at) =
+            (now.after(pause.unwrap_or(RETRY.first)), now.after(REPEAT_EVERY));
+        pause.is_none()
+    }
+}

@@ -1,0 +1,187 @@
+//! Sends a message to one channel, from this member or from another.
+
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, ensure};
+use futures::future::join_all;
+use leasehold_model::{Alerts, Global, NodeId, Role};
+use leasehold_node_core::alerts::{Attempt, Channel, Message};
+use leasehold_proto::control::{AlertResult, SendAlertRequest, TestAlertsResponse};
+use leasehold_raft::clock::unix_ms;
+use leasehold_raft::state::Member;
+use tokio::io::AsyncWriteExt;
+use tokio::net::unix::pipe;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use tonic::{Code, Response, Status};
+
+use super::formats;
+use crate::api::grpc::Reply;
+use crate::api::grpc::control::ControlService;
+use crate::director::notify::Sink;
+use crate::director::script::{self, Ended, Job};
+use crate::member::delivery::{Mail, Refused};
+
+/// The limit of one member's attempt, whatever the channel's own limit is.
+const ATTEMPT_WITHIN: Duration = Duration::from_secs(40);
+
+/// Limits the threads that can hang while they start `alert_script`.
+static STARTING: Semaphore = Semaphore::const_new(2);
+
+impl ControlService {
+    pub(crate) async fn send_test_alerts(&self) -> Reply<TestAlertsResponse> {
+        let state = self.state();
+        let channels = Channel::all(&state.config.global.alerts);
+        if channels.is_empty() {
+            return Err(Status::failed_precondition(
+                "no channel gets alerts; set notification_email and smtp_server, slack, ntfy, \
+                 alertmanager or webhook_alerts in [global.alerts]",
+            ));
+        }
+        let mut tests = Vec::new();
+        for (node, member) in &state.members {
+            for (name, _) in channels.iter().filter(|(_, channel)| can_use(member, channel)) {
+                let message = Message::test(&state.cluster, &member.name, unix_ms());
+                tests.push(async move { self.send_from(*node, member, name, &message).await });
+            }
+        }
+        Ok(Response::new(TestAlertsResponse { results: join_all(tests).await }))
+    }
+
+    pub(crate) async fn send_for_peer(&self, request: SendAlertRequest) -> Reply<AlertResult> {
+        let message = serde_json::from_str(&request.json).map_err(|error| {
+            Status::invalid_argument(format!("the message is invalid: {error}"))
+        })?;
+        let result = self.send_here(&request.channel, &message).await;
+        Ok(Response::new(to_result(&self.view.name, &request.channel, result)))
+    }
+
+    /// Tries this member, and then the others in turn, since the fault may be this member's uplink.
+    pub(super) async fn send_from_any_member(
+        &self,
+        name: &str,
+        channel: &Channel,
+        message: &Message,
+    ) -> Attempt {
+        let (presence, own) = (self.view.presence(), self.view.node);
+        // Without a quorum, the others send their own views.
+        let asks_others = self.view.is_director && presence.no_quorum.is_none();
+        let mut members = Vec::from_iter(&presence.state.members);
+        members.retain(|(node, member)| {
+            let is_asked = asks_others && presence.is_up(**node, member) != Some(false);
+            can_use(member, channel) && (**node == own || is_asked)
+        });
+        members.sort_by_key(|(node, member)| (**node != own, member.role == Role::Witness));
+        let mut attempt = Attempt::Refused;
+        for (node, member) in members {
+            let result = self.send_from(*node, member, name, message).await;
+            if result.error.is_none() {
+                return Attempt::Delivered;
+            }
+            // A witness often lacks the route or the password, so its failure says little.
+            if !result.refused && (*node == own || member.role == Role::Director) {
+                attempt = Attempt::Failed;
+            }
+        }
+        attempt
+    }
+
+    async fn send_from(
+        &self,
+        node: NodeId,
+        member: &Member,
+        name: &str,
+        message: &Message,
+    ) -> AlertResult {
+        if node == self.view.node {
+            return to_result(&member.name, name, self.send_here(name, message).await);
+        }
+        let call = async {
+            let request = SendAlertRequest {
+                channel: name.to_owned(),
+                json: serde_json::to_string(message)?,
+            };
+            let mut peer = self
+                .peers
+                .connect(node, &member.address)
+                .await
+                .context("the member does not answer")?;
+            let reply = timeout(ATTEMPT_WITHIN * 2, peer.send_alert(request)).await?;
+            reply.map(Response::into_inner).map_err(|status| {
+                let is_old = matches!(status.code(), Code::Unimplemented | Code::PermissionDenied);
+                anyhow!("{}", if is_old { "it runs an earlier version" } else { status.message() })
+            })
+        };
+        call.await.unwrap_or_else(|error| to_result(&member.name, name, Err(error)))
+    }
+
+    async fn send_here(&self, name: &str, message: &Message) -> anyhow::Result<()> {
+        let global = &self.state().config.global;
+        let channel = Channel::all(&global.alerts).remove(name);
+        let channel = channel.filter(|channel| self.view.is_director || !channel.needs_director());
+        let channel = channel.context("this member has no such channel")?;
+        let result = timeout(ATTEMPT_WITHIN, self.transmit(&channel, message, global)).await;
+        let result = result.unwrap_or_else(|_| Err(anyhow!("no result within {ATTEMPT_WITHIN:?}")));
+        let failures = self.delivery.record(&global.alerts, name, &result);
+        if let Err(error) = &result {
+            sink(&channel).failed();
+            if failures.is_power_of_two() {
+                tracing::warn!(failures, "could not send an alert by {name}: {error:#}");
+            }
+        }
+        result
+    }
+
+    async fn transmit(
+        &self,
+        channel: &Channel,
+        message: &Message,
+        global: &Global,
+    ) -> anyhow::Result<()> {
+        match channel {
+            Channel::Mail => {
+                let mail = Mail::new(&message.subject(), &message.text, &message.node, global)?;
+                self.delivery.mail(&mail.urgent()).await
+            }
+            Channel::Post(format, url) => {
+                self.delivery.post(url, formats::post(*format, message)).await
+            }
+            Channel::Script(script) => {
+                let limit = global.alerts.notify_timeout_ms.unwrap_or(Alerts::NOTIFY_TIMEOUT_MS);
+                let limit = Duration::from_millis(limit.into());
+                let job = Job::new(script, &global.alerts, formats::environment(message), limit)?;
+                let ended = script::run(Job { is_patient: true, ..job }, &STARTING).await;
+                ensure!(ended == Ended::Exited(0), Refused(format!("alert_script {ended}")));
+                Ok(())
+            }
+            // The notify thread keeps the pipe open. A short line is written whole.
+            Channel::Fifo(path) => {
+                let mut pipe =
+                    pipe::OpenOptions::new().open_sender(path).with_context(|| path.clone())?;
+                Ok(pipe.write_all(formats::line(message).as_bytes()).await?)
+            }
+        }
+    }
+}
+
+fn can_use(member: &Member, channel: &Channel) -> bool {
+    member.role == Role::Director || !channel.needs_director()
+}
+
+fn sink(channel: &Channel) -> Sink {
+    match channel {
+        Channel::Mail => Sink::Mail,
+        Channel::Post(..) => Sink::Webhook,
+        Channel::Script(_) => Sink::Script,
+        Channel::Fifo(_) => Sink::Fifo,
+    }
+}
+
+fn to_result(node: &str, channel: &str, result: anyhow::Result<()>) -> AlertResult {
+    AlertResult {
+        node: node.to_owned(),
+        channel: channel.to_owned(),
+        refused: result.as_ref().is_err_and(anyhow::Error::is::<Refused>),
+        error: result.err().map(|error| format!("{error:#}")),
+    }
+}
