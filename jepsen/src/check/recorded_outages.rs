@@ -165,7 +165,7 @@ impl Evidence<'_> {
     fn excess(&self, nth: usize) -> Option<Comparison> {
         let RecordedOutage { at_ns, length_ns, precision, .. } = *self.records[nth];
         let said_ns = length_ns.filter(|_| self.is_dated(self.records[nth]))?;
-        let during = at_ns.saturating_sub(said_ns)..at_ns + said_ns;
+        let during = at_ns.saturating_sub(said_ns)..(at_ns + said_ns).min(self.seen.ended_ns);
         let around = self.widened(&during);
         // Under several faults, the members that saw the last holder serve may all be gone.
         let may_be_unseen = (precision != Precision::Exact
@@ -180,7 +180,7 @@ impl Evidence<'_> {
         }
         let seen_ns: Nanos = self.gaps.iter().filter(|gap| overlap(gap, &around)).map(length).sum();
         // A holder that is not heard may answer until it is suspected, and then until its deadline.
-        let unheard_ns = if precision == Precision::About { self.ttl_ns * 2 } else { 0 };
+        let unheard_ns = if precision == Precision::Exact { 0 } else { self.ttl_ns * 2 };
         let text = format!(
             "an event has {} for {}, which was down for at most {}",
             ms(said_ns),
@@ -264,7 +264,7 @@ mod tests {
             assert_eq!(judge(&recorded(Some(ms), precision)).verdict, Verdict::Valid, "{ms}");
         }
         for (ms, precision) in
-            [(8_000, about), (12_000, exact), (14_000, about), (12_000, at_least)]
+            [(8_000, about), (12_000, exact), (14_000, about), (14_000, at_least)]
         {
             assert!(is_invalid(&recorded(Some(ms), precision)), "{ms}");
         }
