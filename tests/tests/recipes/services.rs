@@ -24,7 +24,8 @@ fn the_vip_leaves_a_frozen_or_dead_haproxy() -> Result<()> {
     let (proxies, _web) = recipe.haproxy()?;
     recipe.wait_for_verdict("OK")?;
     recipe.wait_for_service(Some(1), "w1")?;
-    fail_over(&recipe, &proxies, Process::freeze_tree, "w1")?;
+    proxies[0].freeze_tree()?;
+    recipe.wait_for_service(Some(0), "w1")?;
     recipe.cluster.wait_for("the notify script", |_| {
         recipe.host(1).run("grep", &["web is now MASTER", SYSLOG]).ok()
     })?;
@@ -36,6 +37,11 @@ fn the_vip_leaves_a_frozen_or_dead_haproxy() -> Result<()> {
     recipe
         .cluster
         .apply("toml", &(start.replace("track_script", "track_endpoint") + &blocks[1]))?;
+    recipe.wait_for_verdict("OK")?;
+    recipe.wait_for_service(Some(1), "w1")?;
+    fail_over(&recipe, &proxies, Process::freeze_tree, "w1")?;
+    proxies.iter().for_each(Process::thaw_tree);
+    recipe.wait_for_service(Some(1), "w1")?;
     fail_over(&recipe, &proxies, Process::kill_tree, "w1")?;
     recipe.assert_one_answerer()
 }
