@@ -42,7 +42,8 @@ impl Location {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The result of [`Call::Read`], and the number of pages that it took.
+    /// The result of [`Call::Read`], and the number of pages that the next read will take. That
+    /// must be the same for all directors, since each counts on the others' intervals.
     Read(Location, u32),
     /// The provider has agreed to attach all addresses.
     Accepted,

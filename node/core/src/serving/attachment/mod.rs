@@ -33,7 +33,7 @@ pub struct Attachment {
     access: Access,
     status: AttachmentStatus,
     intervals: Intervals,
-    /// The number of requests that the last read took.
+    /// The number of requests that a read takes.
     pages: u32,
     read_at: BootNanos,
     test_at: BootNanos,

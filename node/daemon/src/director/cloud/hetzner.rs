@@ -108,7 +108,7 @@ impl Hetzner {
     /// The API can't search by address, so this lists the floating IPs until all VIPs are found.
     pub(super) async fn read(&mut self) -> anyhow::Result<Outcome> {
         let server = self.server().await?;
-        let (mut found, mut pages) = (Vec::<FloatingIp>::new(), 0);
+        let (mut found, mut pages, mut searched_pages) = (Vec::<FloatingIp>::new(), 0, 0);
         let mut next_page = Some(self.known.skipped_pages + 1);
         while let Some(missing) =
             self.vips.iter().find(|vip| !found.iter().any(|ip| ip.contains(**vip)))
@@ -120,7 +120,7 @@ impl Hetzner {
                 bail!(Problem::new(why, "create it, or correct the VIP"));
             };
             if found.is_empty() {
-                self.known.skipped_pages = page.saturating_sub(1);
+                (self.known.skipped_pages, searched_pages) = (page.saturating_sub(1), pages);
             }
             let path = format!("floating_ips?sort=id&per_page={PAGE_SIZE}&page={page}");
             let reply = self.get(&path).await?;
@@ -134,7 +134,7 @@ impl Hetzner {
         *missing = found.iter().filter(|ip| ip.server != Some(server)).map(|ip| ip.id).collect();
         actions.retain(|id, _| missing.contains(id));
         *floating_ips = found;
-        Ok(Outcome::Read(Location::of(missing.len(), floating_ips.len()), pages))
+        Ok(Outcome::Read(Location::of(missing.len(), floating_ips.len()), pages - searched_pages))
     }
 
     /// Waits for no action, so that the addresses move together if Hetzner allows that.
