@@ -59,6 +59,7 @@ for port, options in [
     (465, {"ssl_context": tls, "auth_require_tls": False, **login}),
 ]:
     Controller(Relay(), "0.0.0.0", port, server_hostname="relay", ready_timeout=60, **options).start()
+http.server.ThreadingHTTPServer.request_queue_size = 64
 web = http.server.ThreadingHTTPServer(("", 443), Posts)
 web.socket = tls.wrap_socket(web.socket, server_side=True, do_handshake_on_connect=False)
 show("listening")

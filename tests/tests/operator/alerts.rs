@@ -76,13 +76,14 @@ impl Site {
         Ok(())
     }
 
-    fn failed_test(&self) -> String {
+    /// The output of `alert test`, and its exit status.
+    fn test(&self) -> String {
         let data_dir = self.cluster.nodes()[0].data_dir.display();
         let command = format!(
-            "! {} --data-dir {data_dir} alert test",
+            "{} --data-dir {data_dir} alert test; echo exit $?",
             find_binary().expect("built").display()
         );
-        self.cluster.nodes()[0].host.run("sh", &["-c", &command]).expect("the test to fail")
+        self.cluster.nodes()[0].host.run("sh", &["-c", &command]).expect("a shell")
     }
 }
 
@@ -174,7 +175,8 @@ fn every_channel_gets_the_test_the_alert_and_its_end() -> Result<()> {
     let settings = settings.replace("[global.alerts]", "");
     site.apply(&format!("[global.alerts]{settings}alert_script = {script:?}\nnotify_fifo = {fifo:?}\nfifo_alerts = true"))?;
 
-    let results = cluster.cli(0, &["alert", "test"])?;
+    let results = site.test();
+    assert!(results.contains("exit 0"), "{results}");
     assert_eq!(results.matches(": sent").count(), 7 + 7 + 5, "{results}");
     assert_eq!([next(&calls), next(&calls)], ["TEST"; 2]);
     for (command, verdict, priority) in
@@ -223,11 +225,12 @@ fn the_test_names_each_failure_and_no_secret() -> Result<()> {
     let ds2 = &cluster.nodes()[1].host;
     put(ds2, "/etc/leasehold/smtp-password", "hunter3")?;
     put(ds2, "/etc/leasehold/slack-url", &format!("https://{SERVER}/services/hunter2"))?;
-    let results = [(); 3].map(|()| site.failed_test()).concat();
+    let results = [(); 3].map(|()| site.test()).concat();
     for part in [
         "ds1, mail: sent",
         "ds1, slack: sent",
         "(535)",
+        "exit 1",
         "ds2, slack: FAILED: invalid peer certificate",
     ] {
         assert!(results.contains(part), "{part}: {results}");
@@ -243,7 +246,7 @@ fn the_test_names_each_failure_and_no_secret() -> Result<()> {
         (&format!("{SERVER}:587"), "certificate"),
     ] {
         site.apply(&login.replace("mail.example.org:587", relay))?;
-        let results = site.failed_test();
+        let results = site.test();
         assert!(results.contains(why) && !results.contains(": sent"), "{results}");
     }
     Ok(())

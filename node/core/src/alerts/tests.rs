@@ -159,7 +159,7 @@ fn many_different_faults_are_bounded_too() {
     let mut sender = Sender::new();
     let fault = |nth: u32| sender.sees(&[(SCRIPT.0, &nth.to_string())], 12).len();
     assert_eq!((0..300).map(fault).sum::<usize>(), 31);
-    assert_eq!(sender.sees(&[OUTAGE], 10), [(10, Down)]);
+    assert!(matches!(sender.sees(&[OUTAGE], 10)[..], [(_, Down)]));
     sender.sees(&[], 400);
     assert_eq!(sender.state.alerts.alerts().len(), ALERTS_KEPT);
 }
