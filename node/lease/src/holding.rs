@@ -162,9 +162,8 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
                     self.inputs.to_voters.reply(reply_to, promise);
                 }
                 if renewal.is_well {
-                    self.inputs.outages.note(|times| {
-                        times.handle_heard((from, renewal.id.incarnation), boot_now())
-                    });
+                    let daemon = (from, renewal.id.incarnation);
+                    self.inputs.outages.note(move |times, now| times.handle_heard(daemon, now));
                 }
             }
             Some(Incoming::Promise { from, incarnation, promise }) => {
@@ -173,7 +172,7 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
                 if self.member.state().sole_voter() == Some(from) {
                     self.inputs
                         .outages
-                        .note(|times| times.handle_heard((from, incarnation), boot_now()));
+                        .note(move |times, now| times.handle_heard((from, incarnation), now));
                 }
             }
             Some(Incoming::Fork { closed }) => self.member.handle_fork(closed, boot_now()),
@@ -200,7 +199,9 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
                     command @ KernelCommand::Close { group, lease: Some(lease), .. },
                 ) => {
                     self.host.execute(command);
-                    self.inputs.outages.note(|times| times.handle_closed(group, lease, boot_now()));
+                    self.inputs
+                        .outages
+                        .note(move |times, now| times.handle_closed(group, lease, now));
                 }
                 MemberCommand::Kernel(command) => self.host.execute(command),
                 MemberCommand::Renew { renewal, voters } => {

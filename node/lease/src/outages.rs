@@ -1,21 +1,21 @@
 //! Shares a member's [`OutageWatch`] between its threads, and exchanges sightings with its peers.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use leasehold_model::NodeId;
+use leasehold_model::{BootNanos, NodeId};
 use leasehold_node_core::leader::Leases;
 use leasehold_node_core::outages::{
-    Daemon, EndedOutages, LocalView, OutageWatch, Sightings, Timestamps, boot_ms, shifted,
+    Daemon, EndedOutages, LocalView, OutageWatch, Sightings, Timestamps, boot_ms, outlived, shifted,
 };
 use leasehold_proto::peer::ServingRequest;
 use leasehold_proto::peer::lease_client::LeaseClient;
-use leasehold_raft::clock::boot_now;
+use leasehold_raft::clock::{boot_now, unix_ms};
 use leasehold_raft::network::{Channels, Connections, Transport, tuned};
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{Precision, State};
-use tokio::sync::watch;
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -27,44 +27,63 @@ const REPLY_WITHIN: Duration = Duration::from_secs(1);
 /// The ages in a slower reply are only estimates, because it may have been delayed on its way back.
 const EXACT_WITHIN: Duration = Duration::from_millis(200);
 
+/// The most notes that wait for a reader. The daemon reads them four times in a ttl.
+const NOTES_MAX: usize = 1 << 16;
+
+type Note = Box<dyn FnOnce(&mut Timestamps) + Send>;
+
 #[derive(Clone)]
 pub struct Outages {
     own: Daemon,
-    times: watch::Sender<Timestamps>,
-    watch: watch::Sender<OutageWatch>,
+    notes: mpsc::Sender<Note>,
+    shared: Arc<Mutex<Shared>>,
+}
+
+/// Threads of low priority lock this, so the lease, kernel and Raft threads must not.
+struct Shared {
+    notes: mpsc::Receiver<Note>,
+    times: Timestamps,
+    watch: OutageWatch,
 }
 
 impl Outages {
     /// See [`OutageWatch::new`].
     #[must_use]
     pub fn new(own: Daemon, saved: Sightings) -> Self {
-        let watch = watch::Sender::new(OutageWatch::new(own, saved));
-        Self { own, times: watch::Sender::default(), watch }
+        let (sender, notes) = mpsc::channel(NOTES_MAX);
+        let shared =
+            Shared { notes, times: Timestamps::default(), watch: OutageWatch::new(own, saved) };
+        Self { own, notes: sender, shared: Arc::new(Mutex::new(shared)) }
     }
 
-    /// Notes a time. This wakes no thread, and never waits for the watch.
-    pub fn note(&self, change: impl FnOnce(&mut Timestamps)) {
-        self.times.send_modify(change);
+    /// Queues `change`, which gets the time of this call. This never waits: a full queue drops it.
+    pub fn note(&self, change: impl FnOnce(&mut Timestamps, BootNanos) + Send + 'static) {
+        let now = boot_now();
+        let note: Note = Box::new(move |times: &mut Timestamps| change(times, now));
+        let _ = self.notes.try_send(note);
     }
 
     /// See [`OutageWatch::update`].
     #[must_use]
     pub fn update(&self, local: &LocalView, state: &Arc<State>) -> EndedOutages {
-        let (times, mut ended) = (self.times(), EndedOutages::default());
-        self.watch.send_modify(|watch| ended = watch.update(local, state, &times, boot_now()));
-        ended
+        self.with_watch(|watch, times| watch.update(local, state, times, boot_now()))
+    }
+
+    /// See [`Timestamps::prune`].
+    pub fn prune(&self, state: &State) {
+        self.with_watch(|_, times| times.prune(state));
     }
 
     /// See [`OutageWatch::running`].
     #[must_use]
     pub fn running(&self, ttl: Duration) -> Sightings {
-        self.watch.borrow().running(&self.times(), ttl, boot_now())
+        self.with_watch(|watch, times| watch.running(times, ttl, boot_now()))
     }
 
     /// See [`OutageWatch::to_save`].
     #[must_use]
     pub fn to_save(&self, ttl: Duration) -> Sightings {
-        self.watch.borrow().to_save(&self.times(), ttl, boot_now())
+        self.with_watch(|watch, times| watch.to_save(times, ttl, boot_now()))
     }
 
     /// Tells every peer that this director serves, and adds the replies to `ended`.
@@ -94,27 +113,40 @@ impl Outages {
             calls.spawn(async move { (node, reply.await.ok().flatten()) });
             awaited.insert(node);
         }
+        let find_outlived = |node: NodeId, sightings: &Sightings| {
+            outlived(sightings, &state.name_of(node), &state, boot_now(), unix_ms())
+        };
+        let stale = find_outlived(self.own.0, &ended.starts());
+        ended.forget_starts(&stale);
         let silent = raft.liveness().borrow().silent.clone();
         while !(ended.are_dated() && awaited.is_subset(&silent))
             && let Some(Ok((node, sightings))) = calls.join_next().await
         {
             awaited.remove(&node);
-            ended.handle_sightings(&sightings.unwrap_or_default());
+            let mut sightings = sightings.unwrap_or_default();
+            let stale = find_outlived(node, &sightings);
+            sightings.retain(|group, _| !stale.contains(group));
+            ended.handle_sightings(&sightings);
         }
         calls.detach_all();
     }
 
-    /// The reply to a peer that has begun to serve. Its times count from now.
+    /// The reply to a peer that has begun to serve. Its times count from now. This may block.
     pub(crate) fn reply(&self, holder: Daemon, leases: &Leases) -> Sightings {
-        let (times, mut sightings) = (self.times(), Sightings::new());
-        self.watch.send_modify(|watch| {
-            sightings = watch.handle_served(holder, leases, &times, boot_now())
-        });
+        let sightings =
+            self.with_watch(|watch, times| watch.handle_served(holder, leases, times, boot_now()));
         shifted(sightings, -boot_ms(boot_now()), Precision::Exact)
     }
 
-    fn times(&self) -> Timestamps {
-        self.times.borrow().clone()
+    /// Applies the queued notes first.
+    fn with_watch<T>(&self, read: impl FnOnce(&mut OutageWatch, &mut Timestamps) -> T) -> T {
+        let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        let Shared { notes, times, watch } = &mut *shared;
+        while let Ok(note) = notes.try_recv() {
+            note(&mut *times);
+        }
+        watch.expire_heard(times, boot_now());
+        read(watch, times)
     }
 }
 

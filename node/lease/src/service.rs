@@ -11,7 +11,6 @@ use leasehold_proto::peer::{
     ProbeDiskResponse, ProposeRequest, ProposeResponse, RenewRequest, RenewResponse,
     ServingRequest, ServingResponse, SignedStatement, VoterRenewal, VoterReply,
 };
-use leasehold_raft::clock::boot_now;
 use leasehold_raft::identity::Caller;
 use leasehold_raft::leadership::Reason;
 use leasehold_raft::node::{Leadership, RaftNode};
@@ -50,7 +49,8 @@ impl LeaseService {
     fn note_release(&self, from: NodeId, leases: &Leases) {
         let state = self.raft.state().borrow().clone();
         let ttl = state.timing(self.raft.timing()).ttl;
-        self.outages.note(|times| times.handle_release(from, leases, ttl, boot_now()));
+        let leases = leases.clone();
+        self.outages.note(move |times, now| times.handle_release(from, &leases, ttl, now));
     }
 
     /// A start ends the member's leases at once, because the new daemon has closed its fence. The fence
@@ -188,7 +188,11 @@ impl Lease for LeaseService {
             return Err(Status::permission_denied("a witness serves no VIP"));
         }
         let ServingRequest { incarnation, leases, .. } = request.into_inner();
-        let sightings = self.outages.reply((from, incarnation), &leases.iter().map(pair).collect());
+        let outages = self.outages.clone();
+        let reply = move || outages.reply((from, incarnation), &leases.iter().map(pair).collect());
+        let sightings = tokio::task::spawn_blocking(reply)
+            .await
+            .map_err(|error| Status::internal(format!("could not read the outages: {error}")))?;
         let sightings = serde_json::to_vec(&sightings)
             .map_err(|error| Status::internal(format!("could not encode the reply: {error}")))?;
         Ok(Response::new(ServingResponse { sightings }))

@@ -1,6 +1,6 @@
 //! Collects all events that one member knows of, and filters them for a reader.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use leasehold_model::{Config, Revision};
@@ -22,15 +22,31 @@ pub fn known_events(state: &State, outbox: &Outbox, after: Revision) -> Vec<Arc<
     all
 }
 
-/// The `events` that are not in `seen`. The comparison ignores details that the leader added later.
+/// The `events` that are not in `seen`. The comparison ignores details that were added later.
+/// The journal regroups the instances of a move, so a move keeps only its unseen instances.
 #[must_use]
 pub fn unseen(events: &[Arc<Event>], seen: &[Arc<Event>]) -> Vec<Arc<Event>> {
+    let mut moves: BTreeMap<_, Vec<&Move>> = BTreeMap::new();
+    for moved in seen.iter().filter_map(|event| event.as_move()) {
+        moves.entry(moved.epoch).or_default().push(moved);
+    }
     let seen: BTreeSet<_> = seen.iter().map(|event| (event.at_unix_ms, &event.what)).collect();
-    events
-        .iter()
-        .filter(|event| !seen.contains(&(event.at_unix_ms, &event.what)))
-        .cloned()
-        .collect()
+    let changed = events.iter().filter(|event| !seen.contains(&(event.at_unix_ms, &event.what)));
+    let new = changed.filter_map(|event| {
+        let mut event = Event::clone(event);
+        if let EventKind::Moved(Move { instances, epoch, from, to, .. }) = &mut event.what {
+            // One entry may move several shares of an instance.
+            let known = moves.get(&*epoch).into_iter().flatten();
+            for known in known.filter(|known| known.from == *from && known.to == *to) {
+                instances.retain(|name| known.instances.binary_search(name).is_err());
+            }
+            if instances.is_empty() {
+                return None;
+            }
+        }
+        Some(Arc::new(event))
+    });
+    new.collect()
 }
 
 fn revisions(state: &State, after: Revision) -> Vec<Arc<Event>> {

@@ -7,7 +7,7 @@ use leasehold_model::{BootNanos, Cause, Epoch, GroupId, NodeId, Revision, Role};
 use leasehold_node_config::document::parse_toml;
 use leasehold_raft_core::lease::{Profile, Timing};
 use leasehold_raft_core::state::{
-    Command, Entry, Event, EventKind, FORMAT, JournalRecord, Member, OUTAGES, State,
+    Command, Entry, Event, EventKind, FORMAT, JournalRecord, Member, Move, OUTAGES, State,
 };
 
 use super::*;
@@ -213,4 +213,23 @@ fn a_new_member_has_some_time_to_get_in_contact() {
         bench.renew(after_ms, DS2);
         assert_eq!(bench.lines().contains(&"ds3 is unreachable".to_owned()), is_lost);
     }
+}
+
+#[test]
+fn a_move_is_seen_once_however_its_instances_are_regrouped() {
+    let moved = |epoch, names: &[&str]| {
+        let moved = Move {
+            instances: names.iter().map(|name| (*name).to_owned()).collect(),
+            epoch: Epoch(epoch),
+            from: None,
+            to: Some("ds1".to_owned()),
+            cause: Cause::Expired,
+            author: None,
+            shared: false,
+            last: false,
+        };
+        Arc::new(Event::new(0, EventKind::Moved(moved)))
+    };
+    let all = [moved(1, &["a"]), moved(1, &["b", "c"]), moved(2, &["a"])];
+    assert_eq!(unseen(&all, &[moved(1, &["a", "b"])]), [moved(1, &["c"]), moved(2, &["a"])]);
 }

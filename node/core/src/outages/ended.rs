@@ -1,6 +1,6 @@
 //! The outages that this director has just ended, until they are records for the journal.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{BootNanos, Epoch, GroupId};
 use leasehold_raft_core::state::{
@@ -53,6 +53,20 @@ impl EndedOutages {
     pub fn new_leases(&self) -> Leases {
         let new = self.0.iter().filter(|(_, ended)| !ended.is_lapse());
         new.map(|(group, ended)| (*group, ended.epoch)).collect()
+    }
+
+    #[must_use]
+    pub fn starts(&self) -> Sightings {
+        self.0.iter().map(|(group, ended)| (*group, ended.start)).collect()
+    }
+
+    /// Leaves it to the other members to date the outages of `groups`.
+    pub fn forget_starts(&mut self, groups: &BTreeSet<GroupId>) {
+        for (group, ended) in &mut self.0 {
+            if groups.contains(group) {
+                ended.start = Sighting::new(ended.start.epoch, ended.end, Precision::AtLeast);
+            }
+        }
     }
 
     /// Adds what another member knows.

@@ -7,6 +7,7 @@
 
 mod ended;
 mod sighting;
+mod stale;
 #[cfg(test)]
 mod tests;
 mod timestamps;
@@ -22,7 +23,11 @@ use crate::member::OpenLeases;
 use ended::EndedOutage;
 pub use ended::EndedOutages;
 pub use sighting::{Sighting, Sightings, boot_ms, shifted};
+pub use stale::outlived;
 pub use timestamps::{Daemon, Timestamps};
+
+/// How long a non-voter with a quorum remembers that it has heard another member.
+const HEARD_KEPT: Duration = Duration::from_secs(10);
 
 /// What this member's threads have published.
 #[derive(Clone, Debug, Default)]
@@ -80,7 +85,8 @@ impl History {
             let detached = times.detached.get(&group).map(|at| (at, Precision::AtLeast));
             let first = closed.into_iter().chain(detached).filter(|(at, _)| **at > since).min();
             let (at, precision) = first.unwrap_or((&now, Precision::About));
-            return dated(at, precision);
+            let is_detached = precision == Precision::AtLeast;
+            return Sighting { is_detached, ..dated(at, precision) };
         }
         let released = times.released.get(&group).filter(|(released, _)| *released == epoch);
         let known = [
@@ -140,6 +146,14 @@ impl OutageWatch {
                 .for_each(|tenure| tenure.since = now);
         }
         ended
+    }
+
+    /// Renewals go only to the voters, so what a member heard before its demotion dates no outage.
+    pub fn expire_heard(&self, times: &mut Timestamps, now: BootNanos) {
+        let own = self.own.0;
+        if self.had_quorum && !self.state.voters.iter().any(|voters| voters.contains(&own)) {
+            times.heard.retain(|(node, _), at| *node == own || now.since(*at) < HEARD_KEPT);
+        }
     }
 
     /// Records that `holder` has begun to serve `leases`, and returns the sightings before that.

@@ -21,15 +21,19 @@ pub struct Sighting {
     /// When that ended, in [`boot_ms`]. With [`Precision::AtLeast`], it ended no later.
     pub at_ms: i64,
     pub precision: Precision,
+    /// The holder had lost its cloud addresses by then, however long its lease went on.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_detached: bool,
 }
 
 impl Sighting {
     #[must_use]
     pub fn new(epoch: Epoch, at: BootNanos, precision: Precision) -> Self {
-        Self { epoch, at_ms: boot_ms(at), precision }
+        Self { epoch, at_ms: boot_ms(at), precision, is_detached: false }
     }
 
-    /// The sighting that says more: that of the later lease, and then the more precise one.
+    /// The sighting that says more: that of the later lease, then that of a lost cloud address, and
+    /// then the more precise one.
     #[must_use]
     pub fn best(self, other: Self) -> Self {
         std::cmp::max_by_key(self, other, |sighting| {
@@ -39,7 +43,7 @@ impl Sighting {
                 // The holder had stopped by then.
                 Precision::AtLeast | Precision::Exact => sighting.at_ms.saturating_neg(),
             };
-            (sighting.epoch, sighting.precision, tightness)
+            (sighting.epoch, sighting.is_detached, sighting.precision, tightness)
         })
     }
 

@@ -2,7 +2,9 @@
 
 use leasehold_model::{NodeId, Role};
 use leasehold_node_config::document::parse_toml;
-use leasehold_raft_core::state::{Command, Entry, FORMAT, Member, OUTAGES};
+use leasehold_raft_core::state::{
+    Command, Entry, Event, EventKind, FORMAT, JournalRecord, Member, OUTAGES,
+};
 
 use super::*;
 use crate::events::{describe_event, describe_outage};
@@ -255,4 +257,56 @@ fn the_time_of_a_foreign_master_is_no_outage() {
     assert_eq!(site.running(0), None);
     site.grant(1, cause);
     site.assert_ends(1, true, "at least 0 ms");
+}
+
+#[test]
+fn a_move_after_a_lost_cloud_address_counts_from_the_loss() {
+    let mut site = Site::new(CLOUD);
+    site.directors[0].local.attachments.clear();
+    site.directors[0].times.handle_detached(WEB, site.now);
+    site.update(0);
+    site.pass(20_000);
+    let lease = [(WEB, site.epoch())];
+    site.directors[1].times.handle_heard((NodeId(1), 1), site.now);
+    site.directors[1].times.handle_release(NodeId(1), &lease, TTL, site.now);
+    site.close(0);
+    site.grant(1, Cause::Unserviceable);
+    site.assert_ends(1, true, "at least 21.0 s");
+}
+
+#[test]
+fn a_non_voter_with_a_quorum_forgets_what_it_has_heard() {
+    for (voter, has_quorum, kept) in [(1, true, 0), (1, false, 1), (2, true, 1)] {
+        let mut site = Site::new("");
+        Arc::make_mut(&mut site.state).voters = vec![[NodeId(voter)].into()];
+        site.directors[1].local.has_quorum = has_quorum;
+        site.update(1);
+        let Director { watch, times, .. } = &mut site.directors[1];
+        watch.expire_heard(times, site.now.after(HEARD_KEPT));
+        assert_eq!(times.heard.len(), kept);
+    }
+}
+
+#[test]
+fn a_lease_that_went_on_without_a_member_has_outlived_its_sighting() {
+    for (member, lost_ms, end_ms, is_outlived) in [
+        ("ds2", 61_000, 900_000, true),
+        ("ds2", 61_000, 62_000, false),
+        ("ds2", 1000, 900_000, false),
+        ("ds1", 61_000, 900_000, false),
+    ] {
+        let mut site = Site::new("");
+        let seen =
+            Sightings::from([(WEB, Sighting::new(site.epoch(), site.now, Precision::About))]);
+        let lost = EventKind::MemberLost { node: member.to_owned(), stopped: false };
+        site.commit(Command::Record {
+            news: vec![JournalRecord::Event(Event::new(lost_ms, lost))],
+        });
+        let command = Command::Started { node: NodeId(1), incarnation: 2, format: FORMAT };
+        let index = site.state.applied + 1;
+        Arc::make_mut(&mut site.state).apply(index, &Entry { at_unix_ms: end_ms, command });
+        site.pass(840_000);
+        let stale = outlived(&seen, member, &site.state, site.now, 900_000);
+        assert_eq!(stale.contains(&WEB), is_outlived, "{member} {lost_ms} {end_ms}");
+    }
 }

@@ -77,7 +77,8 @@ impl Recorder {
         let is_removed = *self.raft.removed().borrow();
         if !is_removed && self.raft.state().borrow().members.contains_key(&self.raft.node()) {
             self.reporter.report(|node| EventKind::MemberLost { node, stopped: true });
-            let _ = tokio::time::timeout(STOP_TIMEOUT, self.record(false)).await;
+            let record_all = async { while self.record(false).await {} };
+            let _ = tokio::time::timeout(STOP_TIMEOUT, record_all).await;
         }
     }
 
@@ -89,18 +90,20 @@ impl Recorder {
         }
     }
 
-    /// Proposes the oldest queued events. Uncommitted events stay queued.
-    async fn record(&self, has_full_disk: bool) {
+    /// Proposes the oldest queued events, and returns whether any were committed. The rest stay queued.
+    async fn record(&self, has_full_disk: bool) -> bool {
         let Self { reporter: Reporter { node, outbox }, raft } = self;
         let is_read = raft.state().borrow().common_format() >= EVENTS;
         let news = outbox.borrow().next_entry(has_full_disk);
         if news.is_empty() || !is_read || !raft.has_leader() {
-            return;
+            return false;
         }
-        match raft.propose(Command::Record { news: news.clone() }).await {
-            Ok(_) => outbox.send_modify(|all| all.handle_recorded(&news, node, unix_ms())),
-            Err(error) => tracing::debug!(%error, "events are not recorded yet"),
+        if let Err(error) = raft.propose(Command::Record { news: news.clone() }).await {
+            tracing::debug!(%error, "events are not recorded yet");
+            return false;
         }
+        outbox.send_modify(|all| all.handle_recorded(&news, node, unix_ms()));
+        true
     }
 }
 

@@ -54,9 +54,12 @@ impl OutageRecorder {
     async fn follow(&self) {
         let Self { mut open, mut taken, mut eligibility, .. } = self.clone();
         let (mut states, mut liveness) = (self.raft.state(), self.raft.liveness());
+        let mut pruned = None;
         loop {
             let (local, state) = self.update();
-            self.outages.note(|times| times.prune(&state));
+            if pruned.replace(state.applied) != Some(state.applied) {
+                self.outages.prune(&state);
+            }
             let has_moves = |newer: &Arc<State>| {
                 !Arc::ptr_eq(&newer.journal, &state.journal) || newer.next_group != state.next_group
             };

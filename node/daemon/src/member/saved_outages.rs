@@ -36,7 +36,7 @@ pub(crate) fn restore(data_dir: &Path, own: Daemon) -> Outages {
         && let Some(ago) = unix_ms().checked_sub(at_unix_ms).map(Duration::from_millis)
         && ago < boot_now().since(BootNanos::default())
     {
-        outages.note(|times| times.handle_heard((own.0, incarnation), boot_now().before(ago)));
+        outages.note(move |times, now| times.handle_heard((own.0, incarnation), now.before(ago)));
     }
     outages
 }

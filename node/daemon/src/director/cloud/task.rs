@@ -91,13 +91,13 @@ impl Task {
         };
         let after = self.attachment.status();
         if is_lost {
-            self.inputs.outages.note(|times| times.handle_detached(group, now));
+            self.inputs.outages.note(move |times, _| times.handle_detached(group, now));
             self.report_repair();
         } else if after.epoch.is_some_and(|epoch| after.confirms(epoch) && !before.confirms(epoch))
         {
             // The addresses have arrived at some time between the two calls.
             let arrived = previous.after(now.since(previous) / 2);
-            self.inputs.outages.note(|times| times.handle_ready(group, arrived));
+            self.inputs.outages.note(move |times, _| times.handle_ready(group, arrived));
         }
     }
 

@@ -136,7 +136,8 @@ impl KernelThread {
                 let epoch = self.serving.taken_epoch(*group);
                 let differs = taken.remove(group) != epoch;
                 if differs && epoch.is_some() {
-                    self.inputs.outages.note(|times| times.handle_ready(*group, boot_now()));
+                    let group = *group;
+                    self.inputs.outages.note(move |times, now| times.handle_ready(group, now));
                 }
                 has_changed |= differs;
                 taken.extend(epoch.map(|epoch| (*group, epoch)));
