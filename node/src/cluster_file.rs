@@ -1,6 +1,7 @@
 //! The commands for this host's cluster file: `reload`, `diff` without revisions, and
 //! `export --to-cluster-file`.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::Write;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
@@ -47,6 +48,10 @@ pub(super) fn locate(target: &Target, given: Option<&PathBuf>) -> anyhow::Result
 
 pub(super) fn reload(target: &Target, args: &Reload) -> anyhow::Result<()> {
     let Reload { dry_run, confirm_within, output } = *args;
+    ensure!(
+        confirm_within.is_none() || !target.is_remote(),
+        "--confirm-within does not work with --connect; run this on a director, or use `leasehold apply FILE`"
+    );
     let call = |dry_run| {
         let answer = target.with_long_timeout().revising(dry_run).ask(async |mut client| {
             with_elapsed_time("reloading", client.reload(ReloadRequest { dry_run })).await
@@ -139,10 +144,21 @@ pub(super) fn rewrite(target: &Target, export: &ExportResponse, json: bool) -> a
         return out::done(&format!("nothing changed: {done}"), false, json);
     }
     let settings = as_pairs(running.differing_from(file.settings));
-    let text = cluster_file::rewrite(&text, &export.toml, &settings)?;
-    let backup = replace(&path, &text).with_context(|| format!("writing {name}"))?;
+    let rewritten = cluster_file::rewrite(&text, &export.toml, &settings)?;
+    let backup = replace(&path, &rewritten).with_context(|| format!("writing {name}"))?;
+    if !comments(&text).is_subset(&comments(&rewritten)) {
+        out::note(&format!("some comments were dropped; they are still in {}", backup.display()));
+    }
     compare(target, export.revision)?;
     out::done(&format!("{done}; its earlier text is in {}", backup.display()), true, json)
+}
+
+/// The comments of a text that may not be valid TOML.
+fn comments(text: &str) -> BTreeSet<&str> {
+    let parts = text.lines().filter_map(|line| line.split_once('#'));
+    let unquoted =
+        parts.filter(|(before, _)| before.matches(['"', '\'']).count().is_multiple_of(2));
+    unquoted.map(|(_, comment)| comment.trim()).collect()
 }
 
 /// Replaces a file atomically, and returns the path of its backup. Other users lose their access,
@@ -175,4 +191,14 @@ fn with_settings(section: ClusterSection, Settings { timing, quorum }: Settings)
 fn as_pairs(Settings { timing, quorum }: Settings) -> Vec<(&'static str, String)> {
     let timing = timing.map(|timing| ("timing", timing.to_string()));
     timing.into_iter().chain(quorum.map(|quorum| ("quorum", quorum.to_string()))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hash_in_a_string_is_no_comment() {
+        assert_eq!(Vec::from_iter(comments("# a\nx = 'y' # b\nz = 'c#d'")), ["a", "b"]);
+    }
 }

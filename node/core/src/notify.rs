@@ -123,9 +123,11 @@ struct LastNotified {
 }
 
 impl LastNotified {
-    /// Whether `unit`, which has the same lease, still covers what this name stood for.
-    fn goes_on_in(&self, kind: Kind, unit: &UnitFacts) -> bool {
-        let mut vips = unit.members.iter().flat_map(|member| &member.vips);
+    /// Whether `unit`, which has the same lease, still covers what this name stood for. An
+    /// instance goes on only under one of the `new_names`.
+    fn goes_on_in(&self, kind: Kind, unit: &UnitFacts, new_names: &BTreeSet<&String>) -> bool {
+        let renamed = unit.members.iter().filter(|member| new_names.contains(&member.name));
+        let mut vips = renamed.flat_map(|member| &member.vips);
         match kind {
             Kind::Instance => vips.any(|vip| self.vips.contains(vip)),
             Kind::Group => unit.group.is_some() || !self.notifies_deletion,
@@ -204,9 +206,14 @@ impl Notifier {
             masters.filter_map(|last| Some((last.lease?, last.epoch))).collect();
         let units: BTreeMap<_, _> =
             facts.units.iter().filter_map(|unit| Some((unit.lease?, unit))).collect();
+        let names = facts.units.iter().flat_map(|unit| &unit.members).map(|member| &member.name);
+        let new_names: BTreeSet<_> = names
+            .filter(|&name| !self.notified.contains_key(&(Kind::Instance, name.clone())))
+            .collect();
         self.notified.retain(|(kind, name), last| {
             last.lease.and_then(|lease| units.get(&lease)).is_none_or(|unit| {
-                unit.keys().any(|key| key == (*kind, name)) || !last.goes_on_in(*kind, unit)
+                unit.keys().any(|key| key == (*kind, name))
+                    || !last.goes_on_in(*kind, unit, &new_names)
             })
         });
         for (lease, unit) in units {

@@ -100,6 +100,8 @@ pub struct Verdict {
     pub fault: Option<(Code, String)>,
     /// The failed items that have a weight, and files with invalid content.
     pub remark: Option<String>,
+    /// An item with a weight that fails because this director has another instance's role.
+    pub role_remark: Option<String>,
     /// The scripts that can't be started.
     pub unusable: Vec<Condition>,
     /// The instance follows a role, and this director has it.
@@ -125,6 +127,10 @@ impl Verdict {
         let fault = self.fault.as_ref().map(|(code, why)| condition(*code, why, Links::Fault));
         let remark =
             self.remark.as_ref().map(|why| condition(Code::TrackingWarning, why, Links::Weighted));
+        let remark = remark.or_else(|| {
+            let why = self.role_remark.as_ref()?;
+            Some(Condition::new(Code::TrackingWarning, why).with_severity(Severity::Notice))
+        });
         let claim = self.claims_role.then(|| Condition::new(Code::RoleClaimed, "has the role"));
         fault.into_iter().chain(claim).chain(remark).chain(self.unusable.iter().cloned())
     }
@@ -339,6 +345,7 @@ impl Evaluator<'_> {
             priority_delta: i16::try_from(bounded).unwrap_or(0),
             fault: code.map(|code| (code, reasons.join("; "))),
             remark: (!remarks.is_empty()).then(|| remarks.join("; ")),
+            role_remark: items.iter().filter(|item| self.opposes_role(item)).find_map(Self::remark),
             unusable: unusable.collect(),
             links: self.links(&items),
             claims_role: role_checks.peek().is_some()
@@ -383,12 +390,14 @@ impl Evaluator<'_> {
         interfaces.chain(scripts).chain(endpoints).chain(processes).collect()
     }
 
+    fn remark(Item { kind, name, state, weight, reverse }: &Item<'_>) -> Option<String> {
+        let ItemState::Failed(why) = state else { return None };
+        (*weight != 0 && !reverse).then(|| format!("{kind} {name} {why}"))
+    }
+
     fn remarks(&self, items: &[Item<'_>], tracking: &Tracking) -> Vec<String> {
         let items = items.iter().filter(|item| !self.opposes_role(item));
-        let failed = items.filter_map(|Item { kind, name, state, weight, reverse }| {
-            let ItemState::Failed(why) = state else { return None };
-            (*weight != 0 && !reverse).then(|| format!("{kind} {name} {why}"))
-        });
+        let failed = items.filter_map(Self::remark);
         let files = tracking.files.keys().filter_map(|name| {
             Some(format!("tracked file {name}: {}", self.facts.file_warnings.get(name)?))
         });

@@ -137,8 +137,15 @@ fn of_group(
     let judge = |condition: &Condition| {
         let severity = match condition.code {
             _ if holds && refuses_clients(condition) => Severity::Down,
-            Code::TrackingFault | Code::ScriptFailed if holds && slot.paused => Severity::Down,
+            Code::TrackingFault | Code::ScriptFailed | Code::RoleStandby
+                if holds && slot.paused =>
+            {
+                Severity::Down
+            }
             Code::TrackingWarning if holds && slot.paused && has_sound_rival() => Severity::Down,
+            // Another instance's role excuses a failed check only on a standby.
+            Code::TrackingWarning if holds => condition.severity.max(Severity::Warning),
+            Code::TrackingWarning if condition.severity == Severity::Notice => return None,
             code if code.has(Tag::Pending) => Severity::Notice,
             code if follows_a_role(code, slot, all) && !is_broken() => Severity::Notice,
             Code::RoleStandby | Code::CloudRecovered => Severity::Notice,
@@ -207,7 +214,13 @@ fn refuses_clients(Condition { code, severity, .. }: &Condition) -> bool {
 /// database's primary does. That is no fault, unless the check has passed on a standby too.
 fn follows_a_role(code: Code, slot: &Slot<'_>, all: &[(&Director<'_>, &Candidacy)]) -> bool {
     let fits = |(director, candidacy): &(&Director<'_>, &Candidacy)| {
-        director.report.is_none() || candidacy.has(code) != (slot.holder == Some(director.node))
+        let is_failure =
+            |found: &Condition| found.code == code && found.severity > Severity::Notice;
+        director.report.is_none()
+            || match slot.holder == Some(director.node) {
+                true => !candidacy.has(code),
+                false => candidacy.conditions.iter().any(is_failure),
+            }
     };
     matches!(code, Code::ScriptFailed | Code::TrackingWarning)
         && slot.holder.is_some()

@@ -98,6 +98,14 @@ fn a_new_name_is_only_notified_of_the_state_that_its_lease_has() {
 }
 
 #[test]
+fn an_instance_that_leaves_its_vip_to_an_existing_instance_is_removed() {
+    let mut world = grouped(held(7));
+    let removed = world.web().members.remove(1);
+    world.web().members[0].vips.extend(removed.vips);
+    assert_eq!(world.poll(), ["INSTANCE \"b\" FAULT 100 7"]);
+}
+
+#[test]
 fn an_instance_that_takes_its_vips_out_of_a_held_group_is_removed() {
     let mut world = grouped(held(7));
     world.web().members[1] = member("c");

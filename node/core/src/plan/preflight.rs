@@ -6,7 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use leasehold_model::{Code, Condition, Eligibility, NodeId, ServiceMatch, Tag, VirtualServer};
+use leasehold_model::{
+    Code, Condition, Eligibility, NodeId, ServiceMatch, Severity, Tag, VirtualServer,
+};
 use serde::{Deserialize, Serialize};
 
 use super::moves::{Holders, holders, predicted_moves};
@@ -212,6 +214,7 @@ impl Transition<'_> {
                 let code = condition.code;
                 (code.has(Tag::Tracking) || code == Code::BindFailed)
                     && !matches!(code, Code::RoleClaimed | Code::RoleStandby | Code::NeverHolds)
+                    && (code, condition.severity) != (Code::TrackingWarning, Severity::Notice)
                     && self.is_new(*node, *instance, condition)
             });
             let warnings = found.warnings.iter().chain(found.cut_off.values()).cloned();
@@ -244,8 +247,11 @@ fn failed_client_check(all: &AllFindings, instance: &str) -> Option<String> {
 fn failed_check<'a>(report: &'a Eligibility, instance: &str) -> Option<&'a str> {
     let codes =
         [Code::ScriptFailed, Code::TrackingFault, Code::TrackingWarning, Code::ScriptCannotStart];
-    let found = codes.into_iter().find_map(|code| report.conditions.find(Some(instance), code));
-    found.map(|condition| condition.reason.as_str())
+    let mut found =
+        codes.into_iter().filter_map(|code| report.conditions.find(Some(instance), code));
+    found
+        .find(|condition| condition.severity > Severity::Notice)
+        .map(|condition| condition.reason.as_str())
 }
 
 /// Whether `node` found something. If it did not try the change: whether all the others did.

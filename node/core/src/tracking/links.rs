@@ -21,7 +21,8 @@ pub enum Links {
 
 /// Whether the condition comes from the checks of a service.
 pub(crate) fn is_service_check(condition: &Condition) -> bool {
-    let may_be_of_link = [Code::TrackingFault, Code::ScriptFailed, Code::TrackingPending];
+    let may_be_of_link =
+        [Code::TrackingFault, Code::ScriptFailed, Code::TrackingPending, Code::RoleStandby];
     matches!(condition.code, Code::TooFewRealServers | Code::ScriptCannotStart)
         || (may_be_of_link.contains(&condition.code) && condition.subject != LINK)
 }

@@ -43,8 +43,8 @@ fn a_dry_run_assumes_that_a_new_role_is_claimed() {
     assert!(report.conditions.find(Some("db"), Code::RoleClaimed).is_some());
 }
 
-/// The conditions of `readers`, which tracks `entry`, while only the endpoint `passing` passes.
-fn of_readers(entry: &str, passing: &str, is_silent: bool) -> Vec<Code> {
+/// The verdict of `readers`, which tracks `entry`, while only the endpoint `passing` passes.
+fn readers(entry: &str, passing: &str, status: u16, is_silent: bool) -> Verdict {
     let text = format!(
         "[instance.db]\nvirtual_router_id = 1\ninterface = 'eth0'\nfollow_role = true\n\
          virtual_ipaddress = ['10.0.0.1/24']\ntrack_endpoint.primary = 0\n\
@@ -56,12 +56,39 @@ fn of_readers(entry: &str, passing: &str, is_silent: bool) -> Vec<Code> {
     let config = leasehold_node_config::document::parse_toml("test.toml", &text).0.unwrap();
     let mut facts = Facts::default();
     for name in config.endpoints.keys() {
-        facts.endpoints.insert(name.clone(), ItemState::Failed("failed".to_owned()));
+        facts
+            .endpoints
+            .insert(name.clone(), ItemState::Failed(format!("unexpected HTTP status {status}")));
     }
     facts.endpoints.insert(passing.to_owned(), ItemState::Healthy);
     facts.silent_endpoints.extend(is_silent.then(|| "replica".to_owned()));
     let verdicts = evaluate(&config, "ds1", &facts, &BTreeMap::new());
-    verdicts["readers"].conditions().map(|found| found.code).collect()
+    verdicts["readers"].clone()
+}
+
+fn of_readers(entry: &str, passing: &str, is_silent: bool) -> Vec<Code> {
+    let verdict = readers(entry, passing, 503, is_silent);
+    let faults = verdict.conditions().filter(|found| found.severity > Severity::Notice);
+    faults.map(|found| found.code).collect()
+}
+
+#[test]
+fn a_role_does_not_excuse_an_http_error() {
+    for (status, code, severity) in [
+        (503, Code::RoleStandby, Severity::Notice),
+        (404, Code::TrackingFault, Severity::Warning),
+        (500, Code::TrackingFault, Severity::Warning),
+    ] {
+        assert_eq!(readers("replica = 0", "primary", status, false).fault.unwrap().0, code);
+        let weighted = readers("replica = 50", "primary", status, false);
+        assert_eq!(weighted.conditions().next().unwrap().severity, severity);
+    }
+}
+
+#[test]
+fn a_pause_overrides_a_check_for_replicas() {
+    let verdict = readers("replica = 0", "primary", 503, false);
+    assert!(verdict.must_release() && !verdict.overrides_pause());
 }
 
 #[test]

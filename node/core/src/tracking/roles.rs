@@ -22,6 +22,12 @@ pub(super) fn role_checks(config: &Config, director: &str) -> Tracking {
     all
 }
 
+/// Whether the check failed with a status other than 503, by which a server denies a role.
+fn is_http_error(state: &ItemState) -> bool {
+    let ItemState::Failed(why) = state else { return false };
+    why.rsplit_once("HTTP status ").is_some_and(|(_, status)| status != "503")
+}
+
 impl Evaluator<'_> {
     pub(super) fn checks_role(&self, item: &Item<'_>) -> bool {
         self.instance.follow_role && item.weight == 0 && [SCRIPT, ENDPOINT].contains(&item.kind)
@@ -33,7 +39,9 @@ impl Evaluator<'_> {
             _ if self.instance.follow_role => false,
             (SCRIPT, true) => self.roles.scripts.contains_key(item.name),
             (ENDPOINT, true) => self.roles.endpoints.contains_key(item.name),
-            (ENDPOINT, false) => self.is_refused_by_server_with_role(item.name),
+            (ENDPOINT, false) => {
+                !is_http_error(&item.state) && self.is_refused_by_server_with_role(item.name)
+            }
             _ => false,
         }
     }

@@ -1,7 +1,7 @@
 //! Metrics of virtual and real servers. Connections and traffic come from the services thread's
 //! last reading of the kernel, so a scrape does not query it.
 
-use leasehold_dataplane::checker::Effective;
+use leasehold_dataplane::checker::{Effective, RealServerState};
 use leasehold_dataplane::service::{Key, Load};
 use leasehold_raft::state::State;
 
@@ -12,7 +12,7 @@ use crate::api::grpc::status::virtual_servers::load;
 struct Real<'a> {
     virtual_server: &'a str,
     address: String,
-    /// `None` if this node has no result.
+    /// `None` if this node has no result, and the real server is not disabled.
     effective: Option<Effective>,
     /// `None` if the real server is not in this node's table.
     load: Option<Load>,
@@ -68,12 +68,13 @@ pub(super) fn write(out: &mut Exposition, view: &View, state: &State) {
         let entrances = homes.of_server(server).into_iter();
         let keys: Vec<Key> = entrances.map(|(at, _)| Key::new(at, server)).collect();
         reals.extend(server.real_servers.iter().map(|real| {
+            let effective = checks.health.effective(server, real, &state.overrides);
+            let is_known =
+                effective.state == RealServerState::Disabled || checks.know_state(server, real);
             Real {
                 virtual_server,
                 address: real.address.to_string(),
-                effective: checks
-                    .know_state(server, real)
-                    .then(|| checks.health.effective(server, real, &state.overrides)),
+                effective: is_known.then_some(effective),
                 load: load(&keys, server.destination(real.address), &loads),
             }
         }));

@@ -142,13 +142,14 @@ impl Thread {
         let paused = suspended(&excerpt, &self.groups, &self.reporter.open());
         self.checks.suspend(&names, &paused);
         let findings = self.checks.findings(&excerpt);
-        self.reasons.send_modify(|all| {
+        self.reasons.send_if_modified(|all| {
             for name in &names {
                 let is_gone = |real: &RealName, _: &mut _| {
                     !findings.contains_key(&(name.clone(), real.address))
                 };
                 all.extract_if(RealName::all_of(name), is_gone).for_each(drop);
             }
+            false
         });
         self.health.send_modify(|health| {
             health.handle_removed(&removed);
@@ -194,7 +195,7 @@ impl Thread {
         // Publish the reason before the verdict, because a reader of the verdict looks up the
         // reason.
         if let Some(why) = why {
-            self.reasons.send_modify(|all| drop(all.insert(name, why)));
+            self.reasons.send_if_modified(|all| all.insert(name, why).is_none());
         }
         let finding = self.checks.finding(server, real);
         let changed = self.health.send_if_modified(|health| {

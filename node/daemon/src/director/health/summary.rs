@@ -16,6 +16,7 @@ use crate::support::paced::Paced;
 use crate::support::wake;
 
 /// Why each real server last failed a check. May include servers that are up again.
+/// Only a server's first reason wakes the readers: a check that cannot run changes no verdict.
 pub(crate) type Reasons = BTreeMap<RealName, String>;
 
 pub(crate) struct Inputs {
@@ -31,8 +32,10 @@ pub(crate) async fn run(mut inputs: Inputs) {
     loop {
         tokio::select! {
             changed = inputs.health.changed() => if changed.is_err() { return },
+            Ok(()) = inputs.reasons.changed() => {}
             () = wake::at_boot(due) => {}
         }
+        inputs.reasons.mark_unchanged();
         let health = inputs.health.borrow_and_update().clone();
         let config = inputs.state.borrow_and_update().config.clone();
         let why = |name: &RealName| inputs.reasons.borrow().get(name).cloned();
