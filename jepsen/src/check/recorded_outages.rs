@@ -87,7 +87,9 @@ pub(super) fn judge(run: &Run) -> Judged {
                 compared += 1;
                 within_goal += usize::from(error_ns <= goal_ns);
                 let pause_ns = seen.probe_gap_ns(vip, during.start, during.end);
-                if error_ns > goal_ns + BUSY_HOST + pause_ns * 2 {
+                if error_ns
+                    > goal_ns + BUSY_HOST + (pause_ns + evidence.slowest_grant_ns(&during)) * 2
+                {
                     violations.push(Violation::new(during.start, text));
                 }
             }
@@ -195,6 +197,22 @@ impl Evidence<'_> {
         })
     }
 
+    /// The longest time around `range` from the proposal of a grant until a member had applied it.
+    /// Daemons can be starved while the observer keeps its pace.
+    fn slowest_grant_ns(&self, range: &Range<Nanos>) -> Nanos {
+        let around = range.start.saturating_sub(RECORDED_WITHIN)..range.end + RECORDED_WITHIN;
+        let took = |record: &&RecordedOutage| {
+            let reports = self.reports.iter().filter(|report| Some(report.epoch) == record.epoch);
+            reports.map(|report| report.seen_ns).min()?.checked_sub(record.at_ns)
+        };
+        self.records
+            .iter()
+            .filter(|record| around.contains(&record.at_ns))
+            .filter_map(took)
+            .max()
+            .unwrap_or(0)
+    }
+
     /// In a run with a clock jump, an event's time counts only if a report of its grant confirms it.
     fn is_dated(&self, record: &RecordedOutage) -> bool {
         let confirms = |report: &LeaseReport| {
@@ -225,9 +243,9 @@ fn overlap(left: &Range<Nanos>, right: &Range<Nanos>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::super::Verdict;
-    use super::super::fixtures::{HistoryBuilder, reign, run, seen, violations, vip};
+    use super::super::fixtures::{HistoryBuilder, lease_report, reign, run, seen, violations, vip};
     use super::*;
-    use crate::history::{Fault, Final};
+    use crate::history::{Fault, Final, LeaseEvent};
     use crate::nemesis::Kind;
 
     /// The VIP is down from 20 s to 30 s, and a grant just before the end has this record.
@@ -288,6 +306,15 @@ mod tests {
         assert!(!is_invalid(&with_fault(run.clone(), "loss", 20_000)));
         run.observations =
             seen(&[reign(1, 0, 20_000 * MS), reign(2, 30_000 * MS, 40_000 * MS)].concat());
+        assert!(!is_invalid(&run));
+    }
+
+    #[test]
+    fn a_slow_grant_widens_the_tolerance() {
+        let mut run = recorded(Some(8_000), Precision::About);
+        run.end.as_mut().unwrap().outages[1].epoch = Some(7);
+        run.observations.reports =
+            vec![lease_report(30_900 * MS, "ds2", LeaseEvent::Holds, 7, "ds2")];
         assert!(!is_invalid(&run));
     }
 

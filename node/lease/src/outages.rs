@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use crate::lease_name;
 
 /// How long the record of an outage waits for a peer's sightings.
-const REPLY_WITHIN: Duration = Duration::from_secs(1);
+const REPLY_WITHIN: Duration = Duration::from_secs(3);
 
 /// The ages in a slower reply are only estimates, because it may have been delayed on its way back.
 const EXACT_WITHIN: Duration = Duration::from_millis(200);
@@ -118,15 +118,19 @@ impl Outages {
         };
         let stale = find_outlived(self.own.0, &ended.starts());
         ended.forget_starts(&stale);
-        let silent = raft.liveness().borrow().silent.clone();
-        while !(ended.are_dated() && awaited.is_subset(&silent))
-            && let Some(Ok((node, sightings))) = calls.join_next().await
-        {
+        let mut liveness = raft.liveness();
+        while !(ended.are_dated() && awaited.is_subset(&liveness.borrow_and_update().silent)) {
+            let joined = tokio::select! {
+                joined = calls.join_next() => joined,
+                Ok(()) = liveness.changed() => continue,
+            };
+            let Some(Ok((node, reply))) = joined else { break };
             awaited.remove(&node);
-            let mut sightings = sightings.unwrap_or_default();
-            let stale = find_outlived(node, &sightings);
-            sightings.retain(|group, _| !stale.contains(group));
-            ended.handle_sightings(&sightings);
+            if let Some((mut sightings, limit)) = reply {
+                let stale = find_outlived(node, &sightings);
+                sightings.retain(|group, _| !stale.contains(group));
+                ended.handle_sightings(&sightings, limit);
+            }
         }
         calls.detach_all();
     }
@@ -150,10 +154,14 @@ impl Outages {
     }
 }
 
-async fn ask(transport: Transport, request: ServingRequest) -> Option<Sightings> {
+/// The sightings of a peer, and the best precision that their delivery allows.
+async fn ask(transport: Transport, request: ServingRequest) -> Option<(Sightings, Precision)> {
     let sent = boot_now();
     let reply = LeaseClient::new(transport).serving(request).await.ok()?.into_inner();
     let now = boot_now();
     let limit = if now.since(sent) < EXACT_WITHIN { Precision::Exact } else { Precision::About };
-    Some(shifted(serde_json::from_slice(&reply.sightings).ok()?, boot_ms(now), limit))
+    Some((
+        shifted(serde_json::from_slice(&reply.sightings).ok()?, boot_ms(now), Precision::Exact),
+        limit,
+    ))
 }

@@ -69,11 +69,13 @@ impl EndedOutages {
         }
     }
 
-    /// Adds what another member knows.
-    pub fn handle_sightings(&mut self, sightings: &Sightings) {
+    /// Adds what another member knows. A record that rests on it is no more precise than `limit`.
+    pub fn handle_sightings(&mut self, sightings: &Sightings, limit: Precision) {
         for (group, ended) in &mut self.0 {
-            if let Some(other) = sightings.get(group).filter(|other| other.epoch < ended.epoch) {
-                ended.start = ended.start.best(*other);
+            if let Some(other) = sightings.get(group).filter(|other| other.epoch < ended.epoch)
+                && ended.start.best(*other) == *other
+            {
+                (ended.start, ended.limit) = (*other, ended.limit.min(limit));
             }
         }
     }

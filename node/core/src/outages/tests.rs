@@ -25,6 +25,8 @@ struct Site {
     state: Arc<State>,
     directors: [Director; 2],
     now: BootNanos,
+    /// The best precision that a reply allows.
+    delivery: Precision,
 }
 
 fn director(daemon: Daemon, saved: Sightings) -> Director {
@@ -49,6 +51,7 @@ impl Site {
             state: Arc::new(State { members, ..State::default() }),
             directors: nodes.map(|node| director((node, 1), Sightings::new())),
             now: BootNanos::default(),
+            delivery: Precision::Exact,
         };
         let text = format!(
             "[instance.web]\nvirtual_router_id = 1\ninterface = \"eth0\"\n\
@@ -120,12 +123,8 @@ impl Site {
         let (mut ended, holder) = (self.update(nth), self.directors[nth].watch.own);
         if reaches_peer {
             let Director { watch, times, .. } = &mut self.directors[1 - nth];
-            ended.handle_sightings(&watch.handle_served(
-                holder,
-                &ended.new_leases(),
-                times,
-                self.now,
-            ));
+            let sightings = watch.handle_served(holder, &ended.new_leases(), times, self.now);
+            ended.handle_sightings(&sightings, self.delivery);
         }
         let news = ended.records(&self.state.name_of(holder.0), &self.state, 0);
         self.commit(Command::Record { news });
@@ -153,6 +152,16 @@ fn a_handover_counts_from_the_closing_of_the_old_fence() {
     site.grant(1, Cause::Moved);
     site.assert_ends(1, true, "7 ms");
     assert_eq!([site.running(0), site.running(1)], [None, None]);
+}
+
+#[test]
+fn a_slow_reply_of_the_old_holder_counts_more_than_its_later_renewals() {
+    let mut site = Site { delivery: Precision::About, ..Site::new("") };
+    site.close(0);
+    site.pass(2000);
+    site.directors[1].times.handle_heard((NodeId(1), 1), site.now);
+    site.grant(1, Cause::Moved);
+    site.assert_ends(1, true, "about 2.0 s");
 }
 
 #[test]
