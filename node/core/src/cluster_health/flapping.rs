@@ -77,8 +77,8 @@ fn stalls<'a>(events: impl Iterator<Item = &'a Event>, ttl_ms: u64) -> BTreeMap<
     let (mut absent, mut stalls) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
     for event in events {
         if let Some(Move { cause: Cause::Expired, from: Some(from), epoch, .. }) = event.as_move() {
-            // A longer outage includes other delays, such as a cloud provider's.
-            let silent_ms = event.account.silent_ms.unwrap_or(ttl_ms).min(ttl_ms * 2);
+            // A silent holder may still have answered, and a cloud's delay is no part of a stall.
+            let silent_ms = event.account.silent_ms.unwrap_or(ttl_ms).clamp(ttl_ms, ttl_ms * 2);
             let since = event.at_unix_ms.saturating_sub(silent_ms);
             absent.entry(from).or_default().push((*epoch, since));
         }
