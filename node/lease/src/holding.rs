@@ -1,5 +1,6 @@
 //! The loop that feeds events to the [`Member`] and executes its commands.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -71,9 +72,17 @@ pub async fn run(
     inputs.state.mark_changed();
     inputs.eligibility.mark_changed();
     let urgent_to_leader = inputs.to_leader.on_this_runtime();
-    Holding { member, host, inputs, urgent_to_leader, reports: JoinSet::new(), cleared: 0 }
-        .run()
-        .await
+    Holding {
+        member,
+        host,
+        inputs,
+        urgent_to_leader,
+        reports: JoinSet::new(),
+        cleared: 0,
+        closed: BTreeSet::new(),
+    }
+    .run()
+    .await
 }
 
 struct Holding<'a, H, D> {
@@ -86,6 +95,8 @@ struct Holding<'a, H, D> {
     reports: JoinSet<(BootNanos, Option<Leases>)>,
     /// The last index that was logged as cleared.
     cleared: u64,
+    /// The groups that have closed, and not opened since.
+    closed: BTreeSet<GroupId>,
 }
 
 impl<H: Host, D: Datagrams> Holding<'_, H, D> {
@@ -195,15 +206,10 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
         let to_leader = if is_urgent { &self.urgent_to_leader } else { &self.inputs.to_leader };
         while let Some(command) = self.member.poll_command() {
             match command {
-                MemberCommand::Kernel(
-                    command @ KernelCommand::Close { group, lease: Some(lease), .. },
-                ) => {
+                MemberCommand::Kernel(command) => {
+                    note_fence(&command, &mut self.closed, &self.inputs.outages);
                     self.host.execute(command);
-                    self.inputs
-                        .outages
-                        .note(move |times, now| times.handle_closed(group, lease, now));
                 }
-                MemberCommand::Kernel(command) => self.host.execute(command),
                 MemberCommand::Renew { renewal, voters } => {
                     self.inputs.to_voters.renew(&renewal, &voters);
                 }
@@ -231,6 +237,19 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
             differs
         });
         self.member.poll_timeout(now).min(beat)
+    }
+}
+
+/// Notes when the fence closes and reopens. After a short lapse the VIPs may still be bound, so the
+/// kernel thread would note no time.
+fn note_fence(command: &KernelCommand, closed: &mut BTreeSet<GroupId>, outages: &Outages) {
+    if let KernelCommand::Close { group, lease: Some(lease), .. } = *command {
+        closed.insert(group);
+        outages.note(move |times, now| times.handle_closed(group, lease, now));
+    } else if let KernelCommand::Open(leases) = command {
+        for &(group, _) in leases.iter().filter(|(group, _)| closed.remove(group)) {
+            outages.note(move |times, now| times.handle_ready(group, now));
+        }
     }
 }
 

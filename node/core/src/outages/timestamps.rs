@@ -20,7 +20,7 @@ pub struct Timestamps {
     pub(super) released: BTreeMap<GroupId, (Epoch, BootNanos)>,
     /// When this director's fence last closed.
     pub(super) closed: BTreeMap<GroupId, (OpenLease, BootNanos)>,
-    /// When this director last bound the VIPs, or got their cloud addresses.
+    /// When this director last reopened the fence, bound the VIPs, or got their cloud addresses.
     pub(super) ready: BTreeMap<GroupId, BootNanos>,
     /// When this director last found that its cloud addresses were elsewhere.
     pub(super) detached: BTreeMap<GroupId, BootNanos>,

@@ -41,7 +41,7 @@ impl OutageRecorder {
         // Read the previous daemon's leases before this daemon's start ends them.
         self.update();
         async move {
-            tokio::join!(self.follow(), self.keep_saved());
+            tokio::join!(self.follow(), self.poll());
         }
     }
 
@@ -96,10 +96,12 @@ impl OutageRecorder {
         (local, state)
     }
 
-    /// Polls, because no event signals a holder's silence. An idle daemon's polls share one wake-up.
-    async fn keep_saved(&self) {
+    /// Polls, because no event signals a holder's silence, or a lease that closes and reopens in one
+    /// step. An idle daemon's polls share one wake-up.
+    async fn poll(&self) {
         loop {
             self.raft.pause(self.raft.timing().ttl / 4).await;
+            self.update();
             self.save().await;
         }
     }
