@@ -257,14 +257,18 @@ pub(super) fn virtual_servers(sheet: &mut Sheet, servers: &[&VirtualServer], sta
             bare(name, "down", "too few real servers")
         });
         for real in &server.real_servers {
+            let (results, remarks) = (check_results(real, stated), remarks(real));
             rows.push([
                 plain(format!("  -> {}", real.address)),
                 plain(&real.forward),
                 plain(real.weight.to_string()),
                 state_cell(&real.state),
                 plain(format!("{}/{}", count(real.active), count(real.inactive))),
-                plain(note(real, stated)),
+                plain(if remarks.is_empty() { &results } else { &remarks }),
             ]);
+            if !remarks.is_empty() && !results.is_empty() && real.checks > 0 {
+                rows.push(bare("     checks".to_owned(), "", &results));
+            }
         }
         if let Some(sorry) = &server.sorry_server {
             let state = match server.state.as_deref() {
@@ -281,9 +285,8 @@ pub(super) fn virtual_servers(sheet: &mut Sheet, servers: &[&VirtualServer], sta
     }
 }
 
-/// The last column: each check's result, any override, and which directors disagree on the real
-/// server's health.
-fn note(real: &RealServer, stated: &[&str]) -> String {
+/// The result of each of the real server's checks, or why there is none.
+fn check_results(real: &RealServer, stated: &[&str]) -> String {
     let subject = format!("real server {} ", real.address);
     let is_new =
         |why: &&str| !stated.iter().any(|line| line.starts_with(&subject) && line.ends_with(why));
@@ -302,6 +305,12 @@ fn note(real: &RealServer, stated: &[&str]) -> String {
         };
         notes.extend(note.map(str::to_owned));
     }
+    notes.join("; ")
+}
+
+/// Any override of the real server, and which directors disagree on its health.
+fn remarks(real: &RealServer) -> String {
+    let mut notes = Vec::new();
     if let Some(setting) = &real.r#override {
         notes.push(format!("override: {setting}"));
     }

@@ -156,6 +156,9 @@ fn of_group(
                     .count();
                 let conflict =
                     Condition::new(Code::RoleClaimed, "several directors claim the role");
+                let remedy = Code::RoleClaimed.remedy();
+                let conflict = conflict
+                    .with_remedy(format!("{remedy}, or remove `follow_role` if they are replicas"));
                 return (claims > 1).then(|| conflict.with_severity(Severity::Warning));
             }
             // A standby that runs no checks has nothing to say.

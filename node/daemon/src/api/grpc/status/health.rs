@@ -12,6 +12,9 @@ use super::presence::Presence;
 use super::view::View;
 use crate::support::utc::utc;
 
+/// How long a new member may wait for the log before it suspects its firewall.
+const REACHED_WITHIN_MS: u64 = 5000;
+
 impl View {
     pub(crate) fn cluster_health(
         &self,
@@ -86,6 +89,13 @@ impl View {
             return Some(no_quorum(lost, presence));
         }
         let is_member = presence.state.members.contains_key(&self.node);
+        // The incarnation is the time of the daemon's start, in microseconds.
+        if !is_member && unix_ms().abs_diff(self.incarnation / 1000) < REACHED_WITHIN_MS {
+            let joining = Condition::new(Code::MemberJoining, "it does not know the cluster yet");
+            return Some(
+                joining.with_remedy("wait a few seconds").with_severity(Severity::Warning),
+            );
+        }
         if !is_member || self.is_unreached(&leadership) {
             let listening = self.address.listening().borrow().clone();
             let at = listening.first().map(ToString::to_string).unwrap_or_default();
