@@ -15,6 +15,7 @@ use leasehold_raft_core::state::{
 };
 
 use super::{ms, time_of_day};
+use crate::cluster_health::is_joining;
 use crate::leader::{PlacementInput, Reports};
 use crate::placement::{Candidacy, Comparison, Director, Rank, describe_bar};
 use crate::renewals::Liveness;
@@ -22,7 +23,7 @@ use crate::renewals::Liveness;
 /// An event about a member is sent again after this many ttls, if the journal still lacks it.
 const REPEAT_AFTER: u32 = 5;
 
-/// A new member has this many ttls to get in contact. Voters suspect it before it has even started.
+/// A new member has at least this many ttls to get in contact. Voters suspect it before its start.
 const JOINS_WITHIN: u32 = 5;
 
 /// The maximum length of the reason for a move, in bytes.
@@ -272,7 +273,10 @@ impl EventRecorder {
             };
             let is_fresh = heard.is_some_and(|at| now.since(at) < self.timing.renew_interval);
             let is_in_contact = reports.get(*node).is_some() && !is_overdue;
-            let is_late = |at: &BootNanos| now.since(*at) > self.timing.ttl * JOINS_WITHIN;
+            let is_late = |at: &BootNanos| {
+                now.since(*at) > self.timing.ttl * JOINS_WITHIN
+                    && !is_joining(&state, &member.name, unix_ms)
+            };
             if is_in_contact || term.joining.get(node).is_some_and(is_late) {
                 term.joining.remove(node);
             }

@@ -209,7 +209,7 @@ fn a_new_member_has_some_time_to_get_in_contact() {
     bench.commit(Command::Enrol { name, address, role: Role::Director, replaces: None });
     let node = NodeId(bench.state.applied);
     bench.commit(Command::Started { node, incarnation: 1, format: FORMAT });
-    for (after_ms, is_lost) in [(2000, false), (4000, true)] {
+    for (after_ms, is_lost) in [(2000, false), (4000, false), (30_000, true)] {
         bench.renew(after_ms, DS2);
         assert_eq!(bench.lines().contains(&"ds3 is unreachable".to_owned()), is_lost);
     }
