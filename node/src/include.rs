@@ -52,6 +52,10 @@ enum Entry {
 /// some files in `/proc` block for ever.
 fn text_of(path: &Path) -> Result<Entry, String> {
     let failed = |error: Error| format!("reading {}: {error}", path.display());
+    // Generators switch a file off by linking it to /dev/null.
+    if fs::canonicalize(path).is_ok_and(|target| target == Path::new("/dev/null")) {
+        return Ok(Entry::Text(String::new()));
+    }
     match fs::metadata(path) {
         Ok(metadata) if let Some(what) = skip_reason(&metadata) => return Ok(Entry::Skipped(what)),
         Ok(_) => {}
@@ -270,6 +274,8 @@ mod tests {
         assert_eq!(skipped, [("/dev/zero".to_owned(), "a device".to_owned())]);
         std::os::unix::fs::symlink("/dev/zero", folder.path().join("zero")).unwrap();
         assert_eq!(of("zero").unwrap().skipped[0].1, "a device");
+        std::os::unix::fs::symlink("/dev/null", folder.path().join("null")).unwrap();
+        assert_eq!(of("null").unwrap().files[0].1, "");
         // The size limit also applies to the main keepalived.conf.
         let why = format!("{:#}", super::super::config::read(Path::new("/dev/zero")).unwrap_err());
         assert!(why.contains("/dev/zero") && why.contains("16777216"), "{why}");

@@ -14,6 +14,9 @@ impl Check {
         let mut seen: BTreeMap<&str, &str> = BTreeMap::new();
         let members = config.sync_groups.values().flat_map(|group| &group.members);
         let grouped: BTreeSet<&str> = members.map(String::as_str).collect();
+        // A FIFO gets the GROUP lines even of a group of one instance.
+        let alerts = &config.global.alerts;
+        let has_fifo = alerts.notify_fifo.is_some() || alerts.vrrp_notify_fifo.is_some();
         for (name, group) in &config.sync_groups {
             self.at(name, |check| {
                 check.name(name, "sync group");
@@ -22,7 +25,8 @@ impl Check {
                     match group.members.len() {
                         0 => check
                             .error("the sync group has no members", "list the names of instances"),
-                        1 if group.directors.is_empty()
+                        1 if !has_fifo
+                            && group.directors.is_empty()
                             && group.tracking.is_empty()
                             && group.notify == Notify::default() =>
                         {

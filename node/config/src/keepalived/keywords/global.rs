@@ -217,8 +217,7 @@ const VRRP_DEFAULTS: &[Row] = &[
     (
         "vrrp_strict",
         NotApplicable,
-        "unlike keepalived, Leasehold accepts packets to the VIP and allows authentication, \
-         unicast_peer and preempt_delay",
+        "it only turns authentication off; packets to the VIP are accepted",
     ),
     (
         "vrrp_skip_check_adv_addr",

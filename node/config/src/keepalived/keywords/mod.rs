@@ -157,7 +157,7 @@ pub(super) fn keeps_first(block: Block, name: &str) -> bool {
     match name {
         "notify_priority_changes" => false,
         "weight" => matches!(block, Block::TrackProcess | Block::TrackFile),
-        "quorum_up" | "quorum_down" | "lvs_sync_daemon" => true,
+        "quorum_up" | "quorum_down" | "lvs_sync_daemon" | "lvs_sync_daemon_interface" => true,
         "group" | "process" | "file" | "digest" | "name" => true,
         name => name.starts_with("notify") || name.contains("_notify_fifo"),
     }

@@ -119,7 +119,7 @@ const INSTANCE: &[Row] = &[
     (
         "strict_mode",
         NotApplicable,
-        "unlike keepalived, Leasehold accepts packets to the VIP and refuses no setting",
+        "it only turns authentication off; packets to the VIP are accepted",
     ),
     ("v3_checksum_as_v2", Supported, "applies to VRRPv3 over IPv4"),
     (
@@ -157,7 +157,7 @@ const INSTANCE: &[Row] = &[
     ),
     ("notify_priority_changes", Supported, "also sends notifications when the priority changes"),
     ("smtp_alert", Supported, "the default comes from global_defs"),
-    ("lvs_sync_daemon_interface", NotYet, "write lvs_sync_daemon in global_defs"),
+    ("lvs_sync_daemon_interface", Supported, "the old form of lvs_sync_daemon"),
     (
         "linkbeat_use_polling",
         NotApplicable,

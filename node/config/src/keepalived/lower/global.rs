@@ -3,7 +3,7 @@
 use leasehold_model::{Garp, Global, LvsTimeouts, SyncDaemon, VrrpVersion};
 
 use super::value::{any, host, microseconds, number};
-use super::{Lower, NodeFile, Positions};
+use super::{Lower, NodeFile, Positions, Router};
 use crate::document::MAX_LVS_TIMEOUT_S;
 use crate::keepalived::keywords::Block;
 use crate::keepalived::keywords::values::Spelled;
@@ -36,6 +36,7 @@ impl Lower<'_> {
                     self.read_into(line, &mut file.mcast_group4, "an IPv4 address", host);
                 }
                 "enable_script_security" => file.script_security = true,
+                "vrrp_strict" => file.strict = true,
                 "v3_checksum_as_v2" => file.checksum_as_v2 = self.is_on(line),
                 "vrrp_notify_priority_changes" => file.priority_changes = self.switch(line),
                 "checker_log_all_failures" => file.log_all_failures = self.is_on(line),
@@ -153,6 +154,18 @@ impl Lower<'_> {
             }
         }
         Some(At { value: LoweredSyncDaemon { daemon, has_id }, at: line.keyword.at })
+    }
+
+    /// Applies `lvs_sync_daemon_interface`, the old form of `lvs_sync_daemon`.
+    pub(super) fn instance_sync_daemon(&mut self, router: &Router, file: &mut NodeFile) {
+        let Some(At { value: interface, at }) = router.sync_interface.clone() else { return };
+        if file.sync.is_some() {
+            let message = "the sync daemon is set already: this line is ignored, as in keepalived";
+            return self.report.warn(at, message, "remove it");
+        }
+        let instance = Some(router.name.clone());
+        let daemon = SyncDaemon { interface, instance, ..SyncDaemon::default() };
+        file.sync = Some(At { value: LoweredSyncDaemon { daemon, has_id: false }, at });
     }
 
     fn timeouts(&mut self, line: &Statement) -> Option<At<LvsTimeouts>> {

@@ -28,6 +28,8 @@ pub(crate) struct Router {
     /// Whether adverts use VRRPv3, because of `version`, IPv6 or a fractional `advert_int`.
     pub(crate) is_v3: bool,
     pub(crate) authentication: Option<At<Auth>>,
+    pub(crate) strict: Option<bool>,
+    pub(crate) sync_interface: Option<At<String>>,
     pub(crate) nopreempt: Option<Pos>,
     pub(crate) preempt_delay_ms: Option<At<u32>>,
     pub(crate) addresses: Vec<At<Vip>>,
@@ -93,6 +95,10 @@ impl Lower<'_> {
         self.required(&router);
         self.version(&mut router, file);
         self.complete(&mut router, file);
+        if router.strict.unwrap_or(file.strict) && router.authentication.take().is_some() {
+            let message = "authentication is ignored in strict mode, as in keepalived";
+            self.report.warn(router.at, message, "");
+        }
         Some(router)
     }
 
@@ -131,6 +137,10 @@ impl Lower<'_> {
                     self.report.warn(extra.at, message, "to turn preemption off, write nopreempt");
                 }
                 router.nopreempt = None;
+            }
+            "strict_mode" => router.strict = self.switch(line),
+            "lvs_sync_daemon_interface" => {
+                self.read_into(line, &mut router.sync_interface, "an interface", any);
             }
             "authentication" => self.authentication(line, router),
             "virtual_ipaddress" => router.addresses.extend(vip::addresses(self, line)),

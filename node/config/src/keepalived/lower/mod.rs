@@ -60,11 +60,14 @@ pub(super) struct NodeFile {
     pub(super) priority_changes: Option<bool>,
     /// The first script that names no user.
     pub(super) script_without_user: Option<Pos>,
+    /// The first script that may depend on its environment.
     pub(super) first_script: Option<Pos>,
     /// The first script that `notify_timeout_ms` applies to.
     pub(super) first_notify_script: Option<Pos>,
     /// Whether `enable_script_security` is set. keepalived then never falls back to root.
     pub(super) script_security: bool,
+    /// The default of `strict_mode` for instances.
+    strict: bool,
     smtp_alerts: SmtpAlerts,
     /// The default of `log_all_failures` for health checks.
     pub(super) log_all_failures: bool,
@@ -201,6 +204,7 @@ impl Lower<'_> {
                 && !self.is_redefined(statement, &router.name, router.at, &firsts)
             {
                 firsts.insert(router.name.clone(), router.at);
+                self.instance_sync_daemon(&router, file);
                 file.routers.push(router);
             }
         }

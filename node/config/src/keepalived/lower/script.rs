@@ -34,7 +34,7 @@ impl Lower<'_> {
             }
         };
         // The reader of a FIFO has no time limit.
-        if !line.name().ends_with("fifo_script") {
+        if !line.name().ends_with("fifo_script") && !is_plain_tool(&command) {
             self.first_notify_script.get_or_insert(line.keyword.at);
         }
         Some(self.script(command, who, line.keyword.at))
@@ -109,8 +109,7 @@ impl Lower<'_> {
 
     /// Makes a script that runs as `who`. Records the position of the first script without a user.
     pub(super) fn script(&mut self, command: String, who: Option<RunAs>, at: Pos) -> Script {
-        // The import itself writes the BFD query, which needs no environment.
-        if !command.starts_with("leasehold bfd ") {
+        if !is_plain_tool(&command) {
             self.first_script.get_or_insert(at);
         }
         if who.is_none() {
@@ -119,6 +118,18 @@ impl Lower<'_> {
         let (user, group) = who.unzip();
         Script { command, user, group: group.flatten() }
     }
+}
+
+/// Whether the command only runs a standard program that ends at once and needs no environment.
+fn is_plain_tool(command: &str) -> bool {
+    const TOOLS: [&str; 10] =
+        ["false", "ip", "killall", "logger", "pgrep", "pidof", "pkill", "test", "touch", "true"];
+    let folders = ["/bin/", "/sbin/", "/usr/bin/", "/usr/sbin/"];
+    let command = folders.iter().find_map(|folder| command.strip_prefix(folder)).unwrap_or(command);
+    let is_known = command.split(' ').next().is_some_and(|program| TOOLS.contains(&program))
+        || command.starts_with("systemctl is-active ")
+        || command.starts_with("leasehold bfd ");
+    is_known && !command.contains(['$', '`', ';', '&', '|'])
 }
 
 /// Whether the word is a command together with its arguments.

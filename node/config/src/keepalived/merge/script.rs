@@ -40,7 +40,7 @@ impl Merge<'_> {
         alerts.script_group = first.value.1.map(str::to_owned);
     }
 
-    /// Returns keepalived's default user, with a warning, if a file relies on that default. The
+    /// Returns keepalived's default user, if a file relies on that default. The
     /// user is written into the configuration, because Leasehold's own default is never root.
     fn default_user(&mut self, files: &Files<'_>, machine: &dyn Includes) -> Option<&'static str> {
         let files = files.iter().map(|(_, file)| file);
@@ -60,21 +60,14 @@ impl Merge<'_> {
             );
             return None;
         }
-        let (user, hint) = if machine.has_user(DEFAULT_USER) {
-            (
-                DEFAULT_USER,
-                "create that user on every director; where the user is missing, the scripts do \
-                 not run",
-            )
-        } else {
-            (
-                "root",
-                "check that only root can modify the scripts, or set script_user in global_defs",
-            )
-        };
-        let message = format!("script_user is not set: scripts run as {user}, as in keepalived");
-        self.report.warn(at, message, hint);
-        Some(user)
+        if !machine.has_user(DEFAULT_USER) {
+            // `warn_of_script_limits` names this user where it matters.
+            return Some("root");
+        }
+        let message =
+            format!("script_user is not set: scripts run as {DEFAULT_USER}, as in keepalived");
+        self.report.warn(at, message, "create that user on every director");
+        Some(DEFAULT_USER)
     }
 
     /// A FIFO belongs to the default user of scripts. Writes keepalived's default, unless the files
@@ -94,23 +87,26 @@ impl Merge<'_> {
         self.config.global.alerts.script_user = Some(user.to_owned());
     }
 
-    /// Names the two limits that keepalived does not put on scripts, each once.
+    /// Says in one warning how the operator's own scripts run.
     pub(super) fn warn_of_script_limits(&mut self, files: &Files<'_>) {
-        if let Some(at) = files.iter().find_map(|(_, file)| file.first_script) {
-            self.report.warn(
-                at,
-                "unlike in keepalived, scripts do not inherit the daemon's environment",
-                "if they need variables, list them in script_environment in [global.alerts]",
-            );
-        }
-        if let Some(at) = files.iter().find_map(|(_, file)| file.first_notify_script) {
+        let Some(at) = files.iter().find_map(|(_, file)| file.first_script) else { return };
+        let relies_on_default = files.iter().any(|(_, file)| {
+            file.global.alerts.script_user.is_none() && file.script_without_user.is_some()
+        });
+        let is_root = self.config.global.alerts.script_user.as_deref() == Some("root");
+        let user = if relies_on_default && is_root { "as root, " } else { "" };
+        let mut message = format!("scripts run {user}without the daemon's environment");
+        let mut settings = "script_environment";
+        if files.iter().any(|(_, file)| file.first_notify_script.is_some()) {
             let seconds = Alerts::NOTIFY_TIMEOUT_MS / 1000;
-            self.report.warn(
-                at,
-                format!("unlike in keepalived, notify scripts have a time limit of {seconds} s"),
-                "if they need longer, set notify_timeout_ms in [global.alerts]",
-            );
+            message += &format!("; notify scripts get {seconds} s");
+            settings = "script_environment or notify_timeout_ms";
         }
+        self.report.warn(
+            at,
+            message,
+            &format!("if they need more, set {settings} in [global.alerts]"),
+        );
     }
 
     /// Compares two files' versions of a `vrrp_script`.
