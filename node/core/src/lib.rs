@@ -39,3 +39,4 @@ pub mod timers;
 pub mod timing_measurement;
 pub mod tracking;
 pub mod votes;
+pub mod yielding;

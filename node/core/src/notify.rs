@@ -6,7 +6,8 @@
 //! each step a sync group is reported after its members.
 //!
 //! A name comes or goes without FAULT or BACKUP if its lease goes on as before, because the scripts
-//! of those states often stop the service behind the VIP.
+//! of those states often stop the service behind the VIP. For the same reason, nothing is
+//! reported of a unit that is left to keepalived, and its takeover begins with MASTER.
 
 mod facts;
 
@@ -19,7 +20,7 @@ use std::net::IpAddr;
 
 use leasehold_model::{Epoch, GroupId};
 
-pub use facts::{Facts, Held, MemberFacts, UnitFacts};
+pub use facts::{Facts, Held, LeftTo, MemberFacts, UnitFacts};
 
 /// What a transition is about. Instances sort first because they are reported before groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -158,6 +159,8 @@ pub struct Notifier {
     notified: BTreeMap<(Kind, String), LastNotified>,
     /// The instances and groups that were reported as STOP, which is final.
     stopped: BTreeSet<(Kind, String)>,
+    /// The instances and groups that are left to another router, and so have no state.
+    left: BTreeMap<(Kind, String), LeftTo>,
     queue: VecDeque<Transition>,
 }
 
@@ -172,7 +175,49 @@ impl Notifier {
     /// Like [`handle_facts`](Self::handle_facts), but the units that `facts` lacks are unchanged.
     pub fn handle_some_facts(&mut self, facts: &Facts) {
         for unit in &facts.units {
-            self.notify_unit(unit, facts.stopping);
+            match unit.left {
+                Some(to) => self.leave_unit(unit, to, facts.stopping),
+                None => {
+                    self.resume_unit(unit);
+                    self.notify_unit(unit, facts.stopping);
+                }
+            }
+        }
+    }
+
+    /// The instances of which nothing is reported, because they are left to another router.
+    pub fn left_instances(&self) -> impl Iterator<Item = &str> {
+        self.left.keys().filter(|(kind, _)| *kind == Kind::Instance).map(|(_, name)| name.as_str())
+    }
+
+    /// Whether every unit is left to another router, and no last transition is waiting.
+    #[must_use]
+    pub fn has_left_all(&self) -> bool {
+        !self.left.is_empty() && self.is_stopped()
+    }
+
+    fn leave_unit(&mut self, unit: &UnitFacts, to: LeftTo, stopping: bool) {
+        let keys: Vec<_> = unit.keys().map(|(kind, name)| (kind, name.to_owned())).collect();
+        match (to, keys.iter().find_map(|key| self.notified.get(key)?.state)) {
+            (LeftTo::Unknown, Some(_)) => return self.notify_unit(unit, stopping),
+            // What MASTER has started must not go on beside the other host's service.
+            (LeftTo::OtherHost, Some(StableState::Master)) => self.notify_unit(unit, stopping),
+            (_, _) => {}
+        }
+        for key in keys {
+            self.notified.remove(&key);
+            let known = self.left.entry(key).or_insert(to);
+            *known = to.max(*known);
+        }
+    }
+
+    /// Lets a unit that this director has taken over from another router skip BACKUP.
+    fn resume_unit(&mut self, unit: &UnitFacts) {
+        for (kind, name) in unit.keys() {
+            let key = (kind, name.to_owned());
+            if self.left.remove(&key) > Some(LeftTo::Unknown) && unit.held.is_some() {
+                self.notified.entry(key).or_default().state = Some(StableState::Backup);
+            }
         }
     }
 
@@ -231,6 +276,7 @@ impl Notifier {
             facts.units.iter().flat_map(UnitFacts::keys).collect();
         let is_gone = |key: &(Kind, String)| !present.contains(&(key.0, key.1.as_str()));
         self.stopped.retain(|key| !is_gone(key));
+        self.left.retain(|key, _| !is_gone(key));
         let gone: Vec<_> = self.notified.extract_if(.., |key, _| is_gone(key)).collect();
         for (key, notified) in gone {
             if !notified.notifies_deletion && notified.state == Some(StableState::Fault) {

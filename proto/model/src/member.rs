@@ -36,13 +36,17 @@ impl fmt::Display for Role {
 }
 
 /// A director's report on VRRP routers outside the cluster that use an instance's VRID.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ForeignRouter {
     /// The source address and priority of the foreign master.
     pub master: Option<(IpAddr, u8)>,
     /// The instance is set to yield, and the director has not listened long enough to know whether
     /// there is a foreign master.
     pub listens: bool,
+    /// The instance is set to yield, and another program on this host has bound a VIP, or another
+    /// host may still answer for it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub in_use: bool,
 }
 
 /// The real servers that one director's checks find down. The list is truncated because it is sent

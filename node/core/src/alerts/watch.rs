@@ -146,11 +146,18 @@ impl Observation<'_> {
         let has_quorum = !self.has(Code::NoQuorum);
         self.health.conditions.iter().filter(move |found| match HealthVerdict::of(found.severity) {
             HealthVerdict::Ok => false,
+            HealthVerdict::Degraded if self.awaits_takeover(found) => false,
             HealthVerdict::Degraded => {
                 has_quorum || found.code.has(Tag::Uninformed) || found.is_contested_fork()
             }
             HealthVerdict::Down => true,
         })
+    }
+
+    /// Whether the condition concerns only instances that keepalived still serves and reports on.
+    fn awaits_takeover(&self, found: &ListedCondition) -> bool {
+        !found.instances.is_empty()
+            && found.instances.iter().all(|name| crate::member::awaits_takeover(self.state, name))
     }
 
     fn faults(&self) -> Faults {

@@ -220,9 +220,14 @@ fn headline(
         return format!("DOWN: this member {}", found.map_or("has no quorum", |(_, text)| text));
     }
     let unserved: BTreeSet<_> = down().flat_map(|condition| &condition.instances).collect();
-    let served = instances.saturating_sub(unserved.len());
+    // An instance without a holder is not down while it yields to another router.
+    let unheld = conditions.iter().filter(|condition| condition.code == Code::InstanceUnserved);
+    let unheld = unheld.flat_map(|condition| &condition.instances);
+    let left = unheld.filter(|name| !unserved.contains(name)).count();
+    let served = instances.saturating_sub(unserved.len() + left);
     let (word, margin) = (verdict.keyword(), survives.filter(|_| verdict != HealthVerdict::Down));
     let margin = match margin {
+        _ if left > 0 => format!("; {left} left to another router"),
         None => String::new(),
         Some(0) => "; one more failure can cause an outage".to_owned(),
         Some(1) => "; survives 1 more failure".to_owned(),

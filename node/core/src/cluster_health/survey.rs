@@ -11,7 +11,7 @@ use leasehold_raft_core::state::State;
 
 use super::scripts::lacks_common_result;
 use super::{Collector, LeaderFindings};
-use crate::placement::{Candidacy, Clients, Director, Lag, Slot, member_conditions};
+use crate::placement::{Candidacy, Clients, Director, Foreign, Lag, Slot, member_conditions};
 use crate::real_servers::UNPROVEN;
 
 /// `slots` has each group with its candidacies, in the order of `directors`.
@@ -197,12 +197,21 @@ fn unranked(director: &Director<'_>, candidacy: &Candidacy, slot: &Slot<'_>) -> 
         };
         conditions.push(lack.condition().with_severity(severity));
     }
+    let foreign_master = |why: String| match slot.foreign {
+        Some(_) => Condition::new(Code::ForeignMaster, why).with_remedy(Code::Yielding.remedy()),
+        None => Condition::new(Code::ForeignMaster, why),
+    };
     let masters = slot.members.iter().filter_map(|(name, _)| report.foreigners.get(*name)?.master);
     conditions.extend(masters.map(|(address, priority)| {
         let why =
-            format!("{address} is not a director, but sends adverts with priority {priority}");
-        Condition::new(Code::ForeignMaster, why)
+            format!("another VRRP router, at {address}, sends adverts with priority {priority}");
+        foreign_master(why)
     }));
+    if slot.foreign == Some(Foreign::Unheard) && slot.holder.is_none() {
+        let why = "another router has the VIP, but no director gets valid adverts from it";
+        let remedy = format!("{}; if it has stopped, remove its address", Code::Yielding.remedy());
+        conditions.push(Condition::new(Code::ForeignMaster, why).with_remedy(remedy));
+    }
     conditions
 }
 

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use leasehold_dataplane_core::plan::{Binding, Macvlan, Routing};
-use leasehold_model::{Config, Epoch, ForeignMaster, GroupId, Instance, SharedMap, Vip, Zoned};
+use leasehold_model::{
+    Cause, Config, Epoch, ForeignMaster, GroupId, Instance, SharedMap, Vip, Zoned,
+};
 use leasehold_raft_core::state::{Lease, State};
 
 /// The addresses, interfaces, routes and services that this node's kernel should have.
@@ -96,6 +98,15 @@ impl Desired {
 /// node neither unbinds nor fences the instance's VIPs. False while any director holds the lease.
 pub fn is_left_to_others(instance: &Instance, lease: &Lease) -> bool {
     yields(instance) && lease.holder.is_none()
+}
+
+/// Whether the instance has been left to others ever since it was added.
+#[must_use]
+pub fn awaits_takeover(state: &State, name: &str) -> bool {
+    let lease = state.groups.get(name).and_then(|group| state.leases.get(group));
+    state.config.instances.get(name).zip(lease).is_some_and(|(instance, lease)| {
+        is_left_to_others(instance, lease) && lease.cause == Cause::Created
+    })
 }
 
 /// Whether the instance yields to a VRRP master outside the cluster (`foreign_master = yield`).

@@ -37,7 +37,9 @@ use pending_releases::PendingReleases;
 use planner::Planner;
 use via_leader::Protocol;
 
-pub use desired::{Desired, GroupPlan, bindings, instances_of, is_left_to_others, places, yields};
+pub use desired::{
+    Desired, GroupPlan, awaits_takeover, bindings, instances_of, is_left_to_others, places, yields,
+};
 pub use handover::Handover;
 
 /// A fence slot that never opens, for addresses that this node must not serve yet.

@@ -1,6 +1,7 @@
 //! The notifier's input: this director's current state, built from the configuration and the
 //! director's eligibility report.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -8,8 +9,10 @@ use leasehold_model::{
     Cause, Code, Config, Eligibility, Epoch, GroupId, Instance, NodeId, Notify, Revision, Role,
     Unit,
 };
+use leasehold_raft_core::state::State;
 
 use super::Kind;
+use crate::member::yields;
 use crate::placement::{Comparison, Director, Lag, Slot, describe_bar};
 
 /// A snapshot of all instances and sync groups at this director.
@@ -30,6 +33,17 @@ pub struct UnitFacts {
     /// Identifies the lease, whatever the names are.
     pub lease: Option<GroupId>,
     pub held: Option<Held>,
+    pub left: Option<LeftTo>,
+}
+
+/// Who has a unit with `foreign_master = yield`, if no director serves it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LeftTo {
+    /// No other router is known, but one may be found yet.
+    Unknown,
+    OtherHost,
+    /// Another program on this host.
+    ThisHost,
 }
 
 /// A lease that this director holds. A lost lease counts too while its addresses are still bound.
@@ -105,8 +119,37 @@ impl Facts {
                 ..MemberFacts::default().with_settings(&group.notify_at(director))
             }),
             members: members(&unit, director, report),
+            left: None,
         });
         Self { units: units.collect(), stopping: report.stopping }
+    }
+
+    /// Marks the units that are left to another router. `claims` has the VIPs that another program
+    /// has bound on this host.
+    pub fn mark_left(
+        &mut self,
+        state: &State,
+        director: &str,
+        report: &Eligibility,
+        claims: &BTreeSet<IpAddr>,
+    ) {
+        for unit in self.units.iter_mut().filter(|unit| unit.held.is_none()) {
+            let holder = unit.lease.and_then(|group| state.leases.get(&group)?.holder);
+            let holder = holder.and_then(|node| state.members.get(&node));
+            let left_to = |member: &MemberFacts| {
+                state.config.instances.get(&member.name).filter(|instance| yields(instance))?;
+                if member.vips.iter().any(|vip| claims.contains(vip)) {
+                    return Some(LeftTo::ThisHost);
+                }
+                // Without an entry the daemon has just started, and `holder` may be outdated.
+                match report.foreigners.get(&member.name) {
+                    Some(_) if holder.is_some_and(|holder| holder.name != director) => None,
+                    Some(router) if router.in_use => Some(LeftTo::OtherHost),
+                    Some(_) | None => Some(LeftTo::Unknown),
+                }
+            };
+            unit.left = unit.members.iter().filter_map(left_to).max();
+        }
     }
 }
 

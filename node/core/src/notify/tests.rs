@@ -17,6 +17,7 @@ fn unit(group: Option<&str>, members: &[&str]) -> UnitFacts {
         members: members.iter().map(|name| member(name)).collect(),
         lease: None,
         held: None,
+        left: None,
     }
 }
 
@@ -70,6 +71,24 @@ fn an_instance_held_from_the_start_is_backup_first() {
     let mut world = World::of(vec![unit(None, &["web"])]);
     world.web().held = held(7);
     assert_eq!(world.poll(), ["INSTANCE \"web\" BACKUP 100 0", "INSTANCE \"web\" MASTER 100 7"]);
+}
+
+#[test]
+fn nothing_is_reported_of_an_instance_that_is_left_to_another_router() {
+    let mut world = World::of(vec![unit(None, &["web"])]);
+    for to in [LeftTo::Unknown, LeftTo::ThisHost, LeftTo::Unknown, LeftTo::OtherHost] {
+        world.web().left = Some(to);
+        assert!(world.poll().is_empty());
+    }
+    let ended = ["INSTANCE \"web\" BACKUP 100 7"];
+    for (to, expected) in [(LeftTo::ThisHost, &ended[..0]), (LeftTo::OtherHost, &ended[..])] {
+        (world.web().left, world.web().held) = (None, held(7));
+        assert_eq!(world.poll(), ["INSTANCE \"web\" MASTER 100 7"]);
+        (world.web().left, world.web().held) = (Some(to), None);
+        assert_eq!(world.poll(), expected);
+    }
+    world.facts.stopping = true;
+    assert!(world.poll().is_empty() && world.notifier.is_stopped());
 }
 
 /// Sync group `G` of `a` and `b`, after its first notifications.

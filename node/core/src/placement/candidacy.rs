@@ -9,7 +9,7 @@ use leasehold_model::{
 };
 
 use super::rank::{Health, Rank};
-use super::{Director, Slot};
+use super::{Director, Foreign, Slot};
 
 /// The reason of [`Code::MemberUnreachable`].
 const UNHEARD: &str = "the leader has not heard from it for a whole ttl";
@@ -189,27 +189,36 @@ pub(super) fn conditions(director: &Director<'_>, slot: &Slot<'_>) -> Vec<Condit
         if slot.members.iter().any(is_undecided) {
             conditions.push(Condition::new(Code::RoleStandby, "its check has no result yet"));
         }
-        // If `foreigners` has no entry, the director does not know the instance yet. Treat the
-        // director as still listening for a foreign master.
-        let listens = |(name, instance): &(&str, &Instance)| {
-            instance.adverts.foreign_master == ForeignMaster::Yield
-                && report.foreigners.get(*name).is_none_or(|router| router.listens)
-        };
-        if slot.members.iter().any(listens) {
-            conditions.push(Condition::new(Code::Yielding, "still listening for their adverts"));
-        }
     }
-    if let Some((foreign, address)) = slot.foreign
-        && (foreign >= priority(director, slot).0 || !slot.preempt())
-    {
-        let why = format!("{address} is master with priority {foreign}");
-        conditions.push(Condition::new(Code::Yielding, why));
-    }
+    conditions.extend(why_yielding(director, slot).map(|why| Condition::new(Code::Yielding, why)));
     // A holder needs no new grant, so a lag matters only once the holder is stuck.
     if !is_holder || slot.over || matches!(director.lag, Lag::Stuck | Lag::Unreached) {
         conditions.extend(director.lag.condition());
     }
     conditions
+}
+
+/// Why the director leaves the group to a router outside the cluster, if it does.
+fn why_yielding(director: &Director<'_>, slot: &Slot<'_>) -> Option<String> {
+    match slot.foreign {
+        Some(Foreign::Master { priority: theirs, address })
+            if theirs >= priority(director, slot).0 || !slot.preempt() =>
+        {
+            return Some(format!("{address} is master with priority {theirs}"));
+        }
+        // Once there is a holder, the answers may be its own, and the other directors are fenced.
+        Some(Foreign::Unheard) if slot.holder.is_none() => {
+            return Some("another router has the VIP".to_owned());
+        }
+        Some(Foreign::Master { .. } | Foreign::Unheard) | None => {}
+    }
+    // If `foreigners` has no entry, the director does not know the instance yet.
+    let report = slot.report_of(director)?;
+    let listens = slot.members.iter().any(|(name, instance)| {
+        instance.adverts.foreign_master == ForeignMaster::Yield
+            && report.foreigners.get(*name).is_none_or(|router| router.listens)
+    });
+    listens.then(|| "still listening for their adverts".to_owned())
 }
 
 fn interface_conditions(director: &str, report: &Eligibility, slot: &Slot<'_>) -> Vec<Condition> {

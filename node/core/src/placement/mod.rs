@@ -138,24 +138,35 @@ pub struct Slot<'a> {
     pub cause: Cause,
     /// How long ago the lease last changed holder.
     pub changed_ago: Duration,
-    /// The priority and address of the foreign master that the group must yield to. Set if any
-    /// director receives that router's adverts.
-    pub foreign: Option<(u8, IpAddr)>,
+    /// The router outside the cluster that the group must yield to, if any director reports it.
+    pub foreign: Option<Foreign>,
 }
 
-/// The priority and address of the highest-priority foreign master that any director reports. Only
-/// instances with `foreign_master = yield` count.
+/// A router outside the cluster. The greater value is harder to preempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Foreign {
+    Master {
+        priority: u8,
+        address: IpAddr,
+    },
+    /// It has a VIP, but no director gets valid adverts from it. It would ignore ours too.
+    Unheard,
+}
+
+/// The greatest foreign router that any director reports. Only instances with
+/// `foreign_master = yield` count.
 #[must_use]
-pub fn foreign(directors: &[Director<'_>], members: &[(&str, &Instance)]) -> Option<(u8, IpAddr)> {
+pub fn foreign(directors: &[Director<'_>], members: &[(&str, &Instance)]) -> Option<Foreign> {
     let yields = |(_, instance): &&(&str, &Instance)| {
         instance.adverts.foreign_master == ForeignMaster::Yield
     };
-    let reports = || directors.iter().filter_map(|director| director.report);
-    let heard = members
-        .iter()
-        .filter(yields)
-        .flat_map(|(name, _)| reports().filter_map(|report| report.foreigners.get(*name)?.master));
-    heard.map(|(source, priority)| (priority, source)).max()
+    let routers = members.iter().filter(yields).filter_map(|(name, _)| {
+        let all = || directors.iter().filter_map(|director| director.report?.foreigners.get(*name));
+        let heard = all().filter_map(|router| router.master);
+        let master = heard.map(|(address, priority)| Foreign::Master { priority, address }).max();
+        master.or_else(|| all().any(|router| router.in_use).then_some(Foreign::Unheard))
+    });
+    routers.max()
 }
 
 impl Slot<'_> {

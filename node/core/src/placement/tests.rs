@@ -84,7 +84,7 @@ fn synced() -> World {
 
 fn hears(world: &mut World, node: u64, priority: u8) {
     let master = Some(([192, 0, 2, 9].into(), priority));
-    let heard = ForeignRouter { master, listens: false };
+    let heard = ForeignRouter { master, ..Default::default() };
     world.report(node).foreigners.insert("web".to_owned(), heard);
 }
 
@@ -104,7 +104,7 @@ fn all_directors_yield_to_a_foreign_master_that_one_reports() {
 }
 
 fn quiet(world: &mut World, node: u64) {
-    let heard = ForeignRouter { master: None, listens: false };
+    let heard = ForeignRouter::default();
     world.report(node).foreigners.insert("web".to_owned(), heard);
 }
 

@@ -31,7 +31,12 @@ pub fn obstacles(config: &Config, machine: &Machine<'_>) -> BTreeMap<String, Pro
         let mut why = taken.map(|macvlan| {
             let name = &macvlan.name;
             let why = format!("interface {name} already exists and was not created by Leasehold");
-            Problem::new(why, "set use_vmac to another name")
+            match crate::member::yields(instance) {
+                true => {
+                    Problem::new(why, "stop keepalived on this host when Leasehold is to take over")
+                }
+                false => Problem::new(why, "set use_vmac to another name"),
+            }
         });
         for vip in instance.vips() {
             if why.is_some() {

@@ -274,3 +274,15 @@ fn without_rebalance_only_a_higher_priority_takes_a_group() {
     world.report(2).priority_delta.insert("a".to_owned(), 1);
     assert_eq!(world.decisions(), handover(2, Cause::Preempted));
 }
+
+#[test]
+fn no_director_takes_a_vip_from_a_router_that_none_hears() {
+    let mut world = World::of(&[100, 90]);
+    world.groups[0].instance.adverts.foreign_master = ForeignMaster::Yield;
+    quiet(&mut world, 1);
+    let bound = ForeignRouter { master: None, listens: true, in_use: true };
+    world.report(2).foreigners.insert("web".to_owned(), bound);
+    assert_eq!(world.decisions(), vec![]);
+    hears(&mut world, 1, 95);
+    assert_eq!(world.decisions(), grant(1, Cause::Created), "a lower master can be preempted");
+}

@@ -247,8 +247,10 @@ impl Change {
             }
             Self::Yield => {
                 group.instance.adverts.foreign_master = ForeignMaster::Yield;
-                let router =
-                    ForeignRouter { master: Some(([10, 0, 0, 99].into(), 90)), listens: false };
+                let router = ForeignRouter {
+                    master: Some(([10, 0, 0, 99].into(), 90)),
+                    ..Default::default()
+                };
                 for report in world.members.iter_mut().filter_map(|member| member.4.as_mut()) {
                     report.foreigners.insert(group.name.clone(), router.clone());
                 }

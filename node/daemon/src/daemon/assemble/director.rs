@@ -65,6 +65,7 @@ impl Daemon {
             open: channels.open.reader(),
             bound: channels.bound.reader(),
             eligibility: self.eligibility.clone(),
+            claims: channels.claims.reader(),
             lower_adverts: lower_adverts.1,
             server_changes: server_changes.1,
             reporter: self.reporter.clone(),
@@ -86,6 +87,7 @@ impl Daemon {
             farewells: channels.farewells.writer(),
             reannounce: reannounce.0,
             lower_adverts: lower_adverts.0,
+            pace: self.pace.clone(),
             orders: self.orders.clone(),
         };
         let vrrp = thread::spawn("vrrp", move || vrrp::run(inputs))?;

@@ -18,15 +18,17 @@ mod tests;
 mod transition;
 mod unstartable;
 mod webhook;
+mod withheld;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{Config, Eligibility, Epoch, GroupId, ServerKey, Unit};
-use leasehold_node_core::member::OpenLeases;
+use leasehold_node_core::member::{OpenLeases, yields};
 use leasehold_node_core::notify::{Facts, Held, Notifier};
 use leasehold_node_core::report::Fact;
 use leasehold_node_lease::ReportSender;
@@ -43,6 +45,7 @@ use notification::Key;
 pub(crate) use server::{ServerChange, ServerChangeSender, ServerChanges, server_changes};
 use sinks::Sinks;
 use transition::Change;
+use withheld::Withheld;
 
 pub(crate) struct Inputs {
     /// This director's name.
@@ -52,6 +55,8 @@ pub(crate) struct Inputs {
     /// The groups that may have addresses on an interface here.
     pub(crate) bound: watch::Receiver<BTreeSet<GroupId>>,
     pub(crate) eligibility: watch::Receiver<Eligibility>,
+    /// The VIPs that another program on this machine has bound.
+    pub(crate) claims: watch::Receiver<BTreeSet<IpAddr>>,
     /// Instances that received an advert of lower priority from outside the cluster.
     pub(crate) lower_adverts: mpsc::Receiver<String>,
     /// State changes of real servers and quorums, from the health thread.
@@ -134,6 +139,9 @@ struct NotifyThread {
     notified: (Eligibility, BTreeMap<GroupId, Epoch>),
     /// The virtual servers of the instances that this director never holds.
     never_served: BTreeSet<ServerKey>,
+    /// Some instance has `foreign_master = yield`, so other directors' leases matter too.
+    may_yield: bool,
+    withheld: Withheld,
     /// The health thread has sent its last event.
     health_ended: bool,
     sinks: Sinks,
@@ -150,6 +158,8 @@ impl NotifyThread {
             epochs: BTreeMap::new(),
             notified: Default::default(),
             never_served: BTreeSet::new(),
+            may_yield: false,
+            withheld: Withheld::default(),
             health_ended: false,
             sinks,
         }
@@ -174,8 +184,9 @@ impl NotifyThread {
                     // when the lease opens or closes on this director, not when the Raft log
                     // changes.
                     let state = self.inputs.state.borrow_and_update();
-                    if Arc::ptr_eq(&state.config, &self.config) { continue }
+                    if Arc::ptr_eq(&state.config, &self.config) && !self.may_yield { continue }
                 }
+                Ok(()) = self.inputs.claims.changed() => {}
                 changed = self.inputs.eligibility.changed() => {
                     if changed.is_err() { return }
                 }
@@ -259,9 +270,8 @@ impl NotifyThread {
         let before = std::mem::replace(&mut self.config, state.config.clone());
         if !Arc::ptr_eq(&before, &self.config) {
             self.never_served = self.config.never_served_by(&self.inputs.name);
-            self.sinks.reconcile(&self.config, &before).await;
+            self.may_yield = self.config.instances.values().any(yields);
         }
-        self.update_silence();
         let lease = |name: &str| group_of(&state, &self.inputs.name, name).copied();
         let held = |name: &str| {
             let group = group_of(&state, &self.inputs.name, name)?;
@@ -272,14 +282,18 @@ impl NotifyThread {
         let (name, (old_report, old_epochs)) = (&self.inputs.name, &self.notified);
         let is_move =
             Arc::ptr_eq(&before, &self.config) && report == *old_report && state.shares.is_empty();
-        let moved = is_move.then(|| moved_units(&state, old_epochs, &self.epochs));
+        let moved =
+            (is_move && !self.may_yield).then(|| moved_units(&state, old_epochs, &self.epochs));
         // A unit that this director never holds counts as deleted once its lease has gone.
         if let Some(units) = moved.filter(|units| !units.iter().any(|unit| unit.excludes(name))) {
             self.notifier.handle_some_facts(&Facts::of_units(units, name, &report, lease, held));
         } else {
-            self.notifier.handle_facts(&Facts::gather(&state.config, name, &report, lease, held));
+            let mut facts = Facts::gather(&state.config, name, &report, lease, held);
+            facts.mark_left(&state, name, &report, &self.inputs.claims.borrow_and_update());
+            self.notifier.handle_facts(&facts);
         }
         self.notified = (report, self.epochs.clone());
+        self.update_sinks(&before).await;
         while let Some(transition) = self.notifier.poll_transition() {
             tracing::info!(
                 instance = %transition.name,
@@ -295,6 +309,22 @@ impl NotifyThread {
         if !Arc::ptr_eq(&before, &self.config) {
             let is_configured = |name: &String| self.config.instances.contains_key(name);
             self.inputs.tallies.send_modify(|all| all.retain(|name, _| is_configured(name)));
+        }
+    }
+
+    /// Follows the configuration, and the instances that are left to another router.
+    async fn update_sinks(&mut self, before: &Arc<Config>) {
+        let (is_new, leaves) = (!Arc::ptr_eq(before, &self.config), self.notifier.has_left_all());
+        let left_before = std::mem::replace(&mut self.sinks.leaves_pipes, leaves);
+        if is_new {
+            self.sinks.reconcile(&self.config, before).await;
+        } else if left_before && !leaves {
+            self.sinks.reconcile_pipes(&self.config.global.alerts).await;
+        }
+        self.update_silence();
+        let left = self.notifier.left_instances().map(str::to_owned).collect();
+        for notification in self.withheld.update(left, &self.config, is_new) {
+            self.sinks.notify(notification, &self.config.global).await;
         }
     }
 
@@ -319,7 +349,9 @@ impl NotifyThread {
         let global = &self.config.global;
         let notification = change.notification(&cluster, &self.inputs.name, &global.alerts);
         tracing::info!(epoch = change.epoch.0, cause = %change.cause, "{}", notification.line);
-        self.sinks.notify(notification, global).await;
+        if let Some(notification) = self.withheld.filter(&change.event.server, notification) {
+            self.sinks.notify(notification, global).await;
+        }
     }
 
     /// Waits until all notifications are delivered.

@@ -39,6 +39,8 @@ pub(super) struct Sinks {
     pipes: BTreeMap<PipeKind, Pipe>,
     /// Replaced pipes that are still shutting down, by path.
     leaving: BTreeMap<String, oneshot::Receiver<Infallible>>,
+    /// No new pipe is opened, because its reader would take the lines of keepalived's reader.
+    pub(super) leaves_pipes: bool,
     tasks: JoinSet<()>,
 }
 
@@ -75,6 +77,7 @@ impl Sinks {
             states: States::default(),
             pipes: BTreeMap::new(),
             leaving: BTreeMap::new(),
+            leaves_pipes: false,
             tasks,
         }
     }
@@ -154,7 +157,7 @@ impl Sinks {
         }
     }
 
-    async fn reconcile_pipes(&mut self, alerts: &Alerts) {
+    pub(super) async fn reconcile_pipes(&mut self, alerts: &Alerts) {
         // A path must never have two readers, even if the path moves from one FIFO setting to
         // another. So a new pipe waits until the old pipe at the same path has shut down.
         self.leaving.retain(|_, gone| gone.try_recv() == Err(TryRecvError::Empty));
@@ -176,7 +179,7 @@ impl Sinks {
         }
         for which in PipeKind::EVERY {
             let Some(settings) = fifo::Settings::new(which, alerts) else { continue };
-            if self.pipes.contains_key(&which) {
+            if self.leaves_pipes || self.pipes.contains_key(&which) {
                 continue;
             }
             let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);

@@ -19,7 +19,7 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::handover;
 use leasehold_dataplane::service::Health;
 use leasehold_model::{Config, GroupId};
-use leasehold_node_core::member::Desired;
+use leasehold_node_core::member::{Desired, awaits_takeover};
 use leasehold_node_core::report::Fact;
 use leasehold_node_lease::ReportSender;
 use leasehold_raft::state::State;
@@ -148,11 +148,18 @@ impl Services {
 
     /// The result is kept, because a configuration counts as changed if its pointer differs.
     fn use_balanced_config(&mut self, state: &mut Arc<State>) {
+        // With connection sync, a standby would take over keepalived's services and sync daemon.
+        let syncs = state.config.global.lvs_sync_daemon.is_some()
+            && !state.groups.keys().any(|name| awaits_takeover(state, name));
         let (from, balanced) = &mut self.balanced;
         if !Arc::ptr_eq(&from.config, &state.config)
             || from.own_real_servers != state.own_real_servers
+            || balanced.global.lvs_sync_daemon.is_some() != syncs
         {
             (*from, *balanced) = (state.clone(), state.balanced_config());
+            if balanced.global.lvs_sync_daemon.is_some() && !syncs {
+                Arc::make_mut(balanced).global.lvs_sync_daemon = None;
+            }
         }
         if !Arc::ptr_eq(balanced, &state.config) {
             Arc::make_mut(state).config = balanced.clone();

@@ -5,6 +5,7 @@
 //! lease.
 
 mod leases;
+mod probes;
 mod routers;
 mod view;
 
@@ -15,6 +16,7 @@ use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::links::Link;
+use leasehold_dataplane::pace::Pace;
 use leasehold_dataplane::vrrp::wire::{Command, LeaseState, Reason};
 use leasehold_dataplane::vrrp::{Arrival, Receiver, Transmitter, VrrpError};
 use leasehold_model::{BootNanos, Config, Eligibility, ForeignRouter, GroupId, NodeId};
@@ -26,6 +28,7 @@ use leasehold_node_lease::holding::Order;
 use leasehold_raft::node::Leadership;
 use leasehold_raft::state::{Cause, State};
 use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
 
 use crate::director::adverts::{AdvertParams, Farewells, Sources};
 use crate::support::paced::Paced;
@@ -57,6 +60,7 @@ pub(crate) struct Inputs {
     pub(crate) vrrp: watch::Sender<VrrpView>,
     /// The adverts of priority 0 that the guard sends if the daemon dies.
     pub(crate) farewells: watch::Sender<Farewells>,
+    pub(crate) pace: Pace,
 }
 
 /// Runs until the daemon closes the input channels.
@@ -78,6 +82,7 @@ pub(crate) async fn run(inputs: Inputs) {
         receiver,
         transmitter,
         routers: Routers::default(),
+        probes: JoinSet::new(),
         joined: BTreeSet::new(),
         built_from: None,
         seen: None,
@@ -102,6 +107,8 @@ struct VrrpThread {
     receiver: Receiver,
     transmitter: Transmitter,
     routers: Routers,
+    /// At most one round runs at a time.
+    probes: JoinSet<probes::Round>,
     /// The multicast groups that were joined, each with its interface.
     joined: BTreeSet<(String, IpAddr)>,
     built_from: Option<BuiltFrom>,
@@ -168,6 +175,13 @@ impl VrrpThread {
                 Ok(()) = self.inputs.claims.changed() => self.handle_leases(),
                 () = wake::at_boot(due) => {
                     self.routers.handle_timeout(boot_now());
+                    self.carry_out();
+                }
+                () = wake::at_boot(self.routers.next_probe()), if self.probes.is_empty() => {
+                    self.start_probes();
+                }
+                Some(Ok(round)) = self.probes.join_next() => {
+                    self.routers.handle_probes(&round);
                     self.carry_out();
                 }
                 arrival = self.receiver.receive() => match arrival {
@@ -313,7 +327,7 @@ impl VrrpThread {
 
     /// Executes the routers' pending commands.
     fn carry_out(&mut self) {
-        let dirty = self.routers.take_dirty();
+        let dirty = self.routers.take_dirty(boot_now());
         // Report foreign masters before yielding, so that the leader knows why the lease ended.
         for index in &dirty {
             self.check_foreign_master(*index);
@@ -384,7 +398,8 @@ impl VrrpThread {
         let foreigner =
             (master.is_some() || instance.router.would_yield()).then(|| ForeignRouter {
                 master: master.map(|foreign| (foreign.source, foreign.priority)),
-                listens: instance.router.listens(now),
+                listens: instance.router.listens(now) || instance.foreign_use.awaits_silence(),
+                in_use: instance.foreign_use.is_in_use(),
             });
         if self.foreigners.get(&instance.name) != foreigner.as_ref() {
             self.is_unreported = true;

@@ -10,7 +10,9 @@ use leasehold_dataplane::vrrp::wire::{
 };
 use leasehold_dataplane::vrrp::{Transmitter, VrrpError};
 use leasehold_model::{BootNanos, Epoch, Family, GroupId};
+use leasehold_node_core::yielding::ForeignUse;
 
+use super::probes::Round;
 use crate::director::adverts::AdvertParams;
 
 pub(super) struct Instance {
@@ -29,6 +31,7 @@ pub(super) struct Instance {
     /// The state of the lease, as last passed to `router`.
     standing: Option<LeaseState>,
     claimed: bool,
+    pub(super) foreign_use: ForeignUse,
 }
 
 #[derive(Default)]
@@ -39,6 +42,8 @@ pub(super) struct Routers {
     /// Each index into `all`, with the group of its instance.
     groups: BTreeSet<(GroupId, usize)>,
     due: BTreeSet<(BootNanos, usize)>,
+    /// The next probe of each router that needs probes.
+    probes: BTreeMap<usize, BootNanos>,
     /// The routers that have had an event, and may have commands to carry out.
     dirty: BTreeSet<usize>,
 }
@@ -57,7 +62,14 @@ impl Routers {
             due.filter_map(|(index, instance)| Some((instance.router.poll_timeout()?, index)));
         let groups =
             all.iter().enumerate().map(|(index, instance)| (instance.group, index)).collect();
-        Self { due: due.collect(), dirty: (0..all.len()).collect(), numbers, groups, all }
+        Self {
+            due: due.collect(),
+            dirty: (0..all.len()).collect(),
+            probes: BTreeMap::new(),
+            numbers,
+            groups,
+            all,
+        }
     }
 
     pub(super) fn all(&self) -> &[Instance] {
@@ -140,9 +152,39 @@ impl Routers {
         true
     }
 
-    /// The routers that have had an event since the last call.
-    pub(super) fn take_dirty(&mut self) -> BTreeSet<usize> {
+    /// The routers that have had an event since the last call. Brings their probes up to date.
+    pub(super) fn take_dirty(&mut self, now: BootNanos) -> BTreeSet<usize> {
+        for index in &self.dirty {
+            let Instance { router, foreign_use, standing, claimed, .. } = &mut self.all[*index];
+            let is_known = *claimed || router.foreign_master(now).is_some();
+            match standing.filter(|_| router.would_yield()) {
+                Some(lease) => foreign_use.handle_state(lease, is_known, now),
+                None => *foreign_use = ForeignUse::default(),
+            }
+            match foreign_use.poll_timeout() {
+                Some(at) => self.probes.insert(*index, at),
+                None => self.probes.remove(index),
+            };
+        }
         std::mem::take(&mut self.dirty)
+    }
+
+    pub(super) fn next_probe(&self) -> Option<BootNanos> {
+        self.probes.values().min().copied()
+    }
+
+    pub(super) fn due_for_probe(&self, now: BootNanos) -> impl Iterator<Item = &str> {
+        let due = self.probes.iter().filter(move |(_, at)| **at <= now);
+        due.map(|(index, _)| self.all[*index].name.as_str())
+    }
+
+    pub(super) fn handle_probes(&mut self, round: &Round) {
+        for index in self.probes.keys() {
+            let Instance { name, router, foreign_use, .. } = &mut self.all[*index];
+            let interval = Duration::from_millis(router.settings().expected.interval_ms.into());
+            foreign_use.handle_probe(round.answered.contains(name), interval, round.begun);
+            self.dirty.insert(*index);
+        }
     }
 
     /// Returns an instance, for executing its router's commands. Events must go through the
@@ -180,6 +222,7 @@ impl Instance {
             logged_master: None,
             standing: None,
             claimed: false,
+            foreign_use: ForeignUse::default(),
         }
     }
 

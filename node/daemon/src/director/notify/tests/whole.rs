@@ -49,6 +49,7 @@ impl Daemon {
             open: opened,
             bound: still_bound,
             eligibility: reports,
+            claims: watch::channel(Default::default()).1,
             lower_adverts: heard,
             server_changes,
         };

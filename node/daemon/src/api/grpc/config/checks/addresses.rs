@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use leasehold_model::{Config, Eligibility, Instance, NodeId};
+use leasehold_node_core::member::yields;
 use leasehold_raft::state::State;
 use tokio::net::lookup_host;
 
@@ -69,6 +70,7 @@ pub(crate) fn warn<'a>(
     let own = reports.flat_map(|(member, report)| {
         report.own_addresses.iter().filter_map(|address| {
             let (name, instance) = (&member.name, homes.of(*address)?);
+            config.instances.get(instance).filter(|instance| !yields(instance))?;
             Some(format!(
                 "VIP {address} of instance {instance} is {name}'s own address already; {name} \
                  will be unreachable at that address whenever another director holds the VIP"

@@ -1,12 +1,11 @@
-//! A keepalived pair migrates to Leasehold and back on the same machines, while a client uses the
-//! VIP.
+//! With `foreign_master = "yield"`, the cluster leaves a VIP to keepalived until that stops.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
 use leasehold_lab::peers::keepalived::Keepalived;
-use leasehold_lab::{Result, Signal, find_binary, now_ns};
+use leasehold_lab::{Host, Result, Signal, find_binary, now_ns};
 use leasehold_tests::assert_outages_below;
 
 const VIP: &str = "192.168.1.100";
@@ -19,13 +18,13 @@ fn vip() -> IpAddr {
     VIP.parse().expect("an address")
 }
 
-fn keepalived(cluster: &Cluster, index: usize, priority: u8, state: &str) -> Result<Keepalived> {
+fn keepalived(host: &Host, priority: u8, state: &str) -> Result<Keepalived> {
     let text = format!(
         "vrrp_instance VI_1 {{\n    state BACKUP\n    interface eth0\n    virtual_router_id 88\n    \
          priority {priority}\n    version 3\n    advert_int 0.5\n    virtual_ipaddress {{\n        \
          {VIP}/24\n    }}\n}}\n"
     );
-    let program = Keepalived::start(&cluster.nodes()[index].host, &text)?;
+    let program = Keepalived::start(host, &text)?;
     program.process().wait_for_line(&format!("Entering {state} STATE"), SOON)?;
     Ok(program)
 }
@@ -41,8 +40,8 @@ fn a_pair_moves_in_and_back_on_its_own_machines() -> Result<()> {
     let mut cluster = Cluster::start(&Plan::new(find_binary()?))?;
     let macs: Vec<_> = cluster.nodes().iter().map(|node| node.port.mac).collect();
     let mac = |index: usize| macs[index];
-    let first = keepalived(&cluster, 0, 200, "MASTER")?;
-    let second = keepalived(&cluster, 1, 150, "BACKUP")?;
+    let first = keepalived(&cluster.nodes()[0].host, 200, "MASTER")?;
+    let second = keepalived(&cluster.nodes()[1].host, 150, "BACKUP")?;
     let asked = cluster.lan.observe(&cluster.client, &[vip()])?;
     let client = cluster.lan.observe_echo(&cluster.client, &[vip()])?;
     asked.wait_for(vip(), Some(mac(0)), SOON)?;
@@ -74,7 +73,7 @@ fn a_pair_moves_in_and_back_on_its_own_machines() -> Result<()> {
     // leave.
     let begun = now_ns();
     let standby = (holder + 1) % 3;
-    let _successor = keepalived(&cluster, standby, 200, "MASTER")?;
+    let _successor = keepalived(&cluster.nodes()[standby].host, 200, "MASTER")?;
     asked.wait_for(vip(), Some(mac(standby)), SOON)?;
     cluster.wait_for("the director to let go", |this| {
         this.instance("VI_1")?["holder"].is_null().then_some(())
@@ -85,5 +84,67 @@ fn a_pair_moves_in_and_back_on_its_own_machines() -> Result<()> {
     }
     asked.wait_for(vip(), Some(mac(standby)), SOON)?;
     assert_outages_below(&client.snapshot(), begun, MAX_OUTAGE);
+    Ok(())
+}
+
+/// keepalived's adverts are invalid here, because of their version. The directors have the higher
+/// priority.
+#[test]
+fn a_pair_whose_adverts_are_invalid_is_left_alone_until_it_stops() -> Result<()> {
+    let mut cluster = Cluster::start(&Plan::new(find_binary()?))?;
+    let neighbour = Host::new("neighbour")?;
+    let port = cluster.lan.attach(&neighbour, "eth0", 60)?;
+    let first = keepalived(&cluster.nodes()[0].host, 200, "MASTER")?;
+    let second = keepalived(&neighbour, 150, "BACKUP")?;
+    let asked = cluster.lan.observe(&cluster.client, &[vip()])?;
+    cluster.apply(
+        "toml",
+        &format!(
+            "[global.alerts]\nscript_user = 'root'\nnotify_fifo = '/run/states'\n\
+             [instance.VI_1]\nvirtual_router_id = 88\ninterface = 'eth0'\nversion = 2\n\
+             priority = 240\n\
+             director.ds1.priority = 250\nforeign_master = 'yield'\n\
+             virtual_ipaddress = ['{VIP}/24']\nnotify_master = '/usr/bin/touch /run/master'\n\
+             notify_backup = '/usr/bin/touch /run/backup'\nnotify_stop = '/usr/bin/touch /run/stop'\n"
+        ),
+    )?;
+    let traces = |cluster: &Cluster, index: usize| {
+        let exists =
+            |name: &&str| cluster.nodes()[index].host.file(format!("/run/{name}")).exists();
+        ["states", "master", "backup", "stop"].into_iter().filter(exists).collect::<Vec<_>>()
+    };
+    cluster.eventually_prints(
+        1,
+        &["status"],
+        "0 of 1 instances served; 1 left to another router",
+    )?;
+
+    let mark = first.process().mark();
+    cluster.stop(0)?;
+    cluster.run(0)?;
+    let lost = first.process().wait_for_line_after(mark, "Entering BACKUP", Duration::ZERO);
+    assert!(lost.is_err(), "the restart took keepalived's address");
+    assert!(cluster.nodes()[0].host.run("ip", &["address"])?.contains(VIP));
+
+    stop(first)?;
+    asked.wait_for(vip(), Some(port.mac), SOON)?;
+    cluster.wait_for("more adverts than a director listens for", |this| {
+        let dropped = this.status(0)?["instances"][0]["vrrp"]["dropped"]["version"].as_u64()?;
+        (dropped >= 8).then_some(())
+    })?;
+    assert_eq!(cluster.holder("VI_1"), None);
+    for index in 0..3 {
+        assert_eq!(traces(&cluster, index), [""; 0]);
+    }
+
+    stop(second)?;
+    cluster.settled_on("VI_1", 0)?;
+    for (index, state) in [(0, "master"), (1, "backup")] {
+        cluster.eventually(
+            state,
+            || traces(&cluster, index),
+            |found| *found == ["states", state],
+        )?;
+    }
     Ok(())
 }

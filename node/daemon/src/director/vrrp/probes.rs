@@ -1,0 +1,57 @@
+//! Probes the VIPs of free instances that yield, when their
+//! [`ForeignUse`](leasehold_node_core::yielding::ForeignUse) asks for it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::time::Duration;
+
+use leasehold_dataplane::fence::boot_now;
+use leasehold_dataplane::pace::Purpose;
+use leasehold_dataplane::probe::{self, Pacing};
+use leasehold_model::BootNanos;
+
+use super::VrrpThread;
+
+/// A takeover from another router waits this long.
+const REPLY_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// A router has all the VIPs of an instance or none, so a few of them tell.
+const VIPS_PER_INSTANCE: usize = 3;
+
+/// The result for all the instances that were due when the round was `begun`.
+pub(super) struct Round {
+    pub(super) begun: BootNanos,
+    pub(super) answered: BTreeSet<String>,
+}
+
+impl VrrpThread {
+    pub(super) fn start_probes(&mut self) {
+        let (config, begun) = (self.inputs.state.borrow().config.clone(), boot_now());
+        let mut links: BTreeMap<String, BTreeMap<IpAddr, String>> = BTreeMap::new();
+        for name in self.routers.due_for_probe(begun) {
+            // In a cloud, the provider answers for the address.
+            let instance = config.instances.get(name).filter(|instance| instance.cloud.is_none());
+            let Some(instance) = instance else { continue };
+            for vip in instance.vips().take(VIPS_PER_INSTANCE) {
+                let interface = instance.interface_of(vip, &self.inputs.name).to_owned();
+                links.entry(interface).or_default().insert(vip.address, name.to_owned());
+            }
+        }
+        let (pace, open) = (self.inputs.pace.clone(), self.inputs.open.clone());
+        self.probes.spawn_blocking(move || {
+            let is_cancelled = &|| open.has_changed().is_err();
+            let pacing = Pacing { pace: &pace, purpose: Purpose::OtherClusterProbe, is_cancelled };
+            let mut answered = BTreeSet::new();
+            for (interface, mut names) in links {
+                let vips: Vec<_> = names.keys().copied().collect();
+                // A link that is down must not keep the other directors from the instance.
+                if let Ok(Some(answers)) =
+                    probe::who_claims(&interface, &vips, REPLY_TIMEOUT, pacing)
+                {
+                    answered.extend(answers.keys().filter_map(|vip| names.remove(vip)));
+                }
+            }
+            Round { begun, answered }
+        });
+    }
+}
