@@ -233,6 +233,7 @@ impl Observation<'_> {
             lines: headline.into_iter().chain(listed).chain(more).collect(),
             faults,
             undelivered: Channel::all(&self.state.config.global.alerts).into_keys().collect(),
+            omits_local_channels: false,
         }
     }
 }

@@ -37,11 +37,25 @@ pub struct Alert {
     pub lines: Vec<String>,
     /// The names of channels.
     pub undelivered: BTreeSet<String>,
+    /// This copy says nothing about the deliveries to [`Self::LOCAL_CHANNELS`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub omits_local_channels: bool,
 }
 
 impl Alert {
     /// The channels that a witness may not address, since they end at a director's programs.
     pub const LOCAL_CHANNELS: [&str; 2] = ["script", "fifo"];
+
+    /// Makes this a copy that a witness may record.
+    pub fn omit_local_channels(&mut self) {
+        self.undelivered.retain(|name| !Self::LOCAL_CHANNELS.contains(&name.as_str()));
+        self.omits_local_channels = true;
+    }
+
+    fn is_delivered_to(&self, channel: &str) -> bool {
+        let is_omitted = self.omits_local_channels && Self::LOCAL_CHANNELS.contains(&channel);
+        !is_omitted && !self.undelivered.contains(channel)
+    }
 
     pub(super) fn needs_director(&self) -> bool {
         Self::LOCAL_CHANNELS.iter().any(|name| self.undelivered.contains(*name))
@@ -82,7 +96,7 @@ impl AlertLog {
     /// Adds an alert, or the deliveries of a known alert. Repeating the call changes nothing.
     pub fn merge(&mut self, alert: &Alert) {
         if let Some(known) = self.0.iter_mut().find(|known| known.is_same(alert)) {
-            Arc::make_mut(known).undelivered.retain(|name| alert.undelivered.contains(name));
+            Arc::make_mut(known).undelivered.retain(|name| !alert.is_delivered_to(name));
             return;
         }
         self.0.push(Arc::new(alert.clone()));
@@ -101,7 +115,8 @@ impl AlertLog {
         let before = self.0.len();
         self.0.retain(|alert| {
             !other.0.iter().any(|known| {
-                known.is_same(alert) && known.undelivered.is_subset(&alert.undelivered)
+                known.is_same(alert)
+                    && !known.undelivered.iter().any(|name| alert.is_delivered_to(name))
             })
         });
         self.0.len() < before
@@ -143,6 +158,7 @@ mod tests {
             verdict: HealthVerdict::Down,
             is_own_view: true,
             undelivered: [channel.to_owned()].into(),
+            omits_local_channels: false,
             cluster,
             faults,
             summary,
@@ -158,6 +174,20 @@ mod tests {
         }
         let waiting = state.alerts.0.iter().map(|alert| alert.undelivered.len());
         assert_eq!(Vec::from_iter(waiting), [1, 1, 0, 0]);
+    }
+
+    #[test]
+    fn a_delivery_by_a_witness_leaves_the_script_to_a_director() {
+        let (mut state, mut alert) = (State::default(), own_view("ds1", 1, "mail"));
+        alert.undelivered.insert("script".to_owned());
+        state.record_alert(&alert);
+        alert.undelivered.remove("mail");
+        alert.omit_local_channels();
+        let mut unrecorded = AlertLog(vec![alert.clone().into()]);
+        assert!(!alert.needs_director() && !unrecorded.remove_known_to(&state.alerts));
+        state.record_alert(&alert);
+        assert_eq!(*state.alerts.0[0], own_view("ds1", 1, "script"));
+        assert!(unrecorded.remove_known_to(&state.alerts));
     }
 
     #[test]

@@ -105,6 +105,7 @@ impl AlertTask {
             let schedule = self.schedules.entry(name.clone()).or_default();
             schedule.handle_role(is_sender, view.no_quorum().is_none(), now);
             if state.silence_at(unix_ms).is_none()
+                && (view.is_director || !channel.needs_director())
                 && let Some(alert) = schedule.poll((name, channel), &log, now, unix_ms)
             {
                 let (control, name, channel) =
@@ -130,10 +131,9 @@ impl AlertTask {
     }
 
     fn record(&self, mut alert: Alert) {
-        let is_director = self.control.view.is_director;
-        alert
-            .undelivered
-            .retain(|name| is_director || !Alert::LOCAL_CHANNELS.contains(&name.as_str()));
+        if !self.control.view.is_director {
+            alert.omit_local_channels();
+        }
         self.unrecorded.send_modify(|own| own.merge(&alert));
     }
 }
