@@ -9,6 +9,9 @@
 #[path = "../src/leader/tests/site.rs"]
 mod site;
 
+#[path = "../src/fixtures.rs"]
+mod fixtures;
+
 use std::time::Instant;
 
 use leasehold_model::GroupId;

@@ -13,6 +13,8 @@ pub mod cluster_health;
 pub mod departures;
 pub mod displacements;
 pub mod events;
+#[cfg(test)]
+mod fixtures;
 pub mod forks;
 pub mod gateways;
 mod group_index;

@@ -7,7 +7,7 @@ use leasehold_model::{BootNanos, Cause, Epoch, GroupId, NodeId, Revision, Role};
 use leasehold_node_config::document::parse_toml;
 use leasehold_raft_core::lease::{Profile, Timing};
 use leasehold_raft_core::state::{
-    Command, Entry, Event, EventKind, FORMAT, JournalRecord, Member, Move, OUTAGES, State,
+    Command, Entry, Event, EventKind, FORMAT, JournalRecord, Move, OUTAGES, State,
 };
 
 use super::*;
@@ -27,19 +27,8 @@ struct Bench {
 
 impl Bench {
     fn new() -> Self {
-        let member = |node| Member {
-            name: format!("ds{node}"),
-            address: String::new(),
-            role: Role::Director,
-            drained: false,
-            votes: true,
-            incarnation: 1,
-            format: OUTAGES - 1,
-        };
-        let state = Arc::new(State {
-            members: [DS1, DS2].map(|node| (node, member(node))).into(),
-            ..State::default()
-        });
+        let members = crate::fixtures::directors(2, OUTAGES - 1);
+        let state = Arc::new(State { members, ..State::default() });
         let mut bench = Self { state, recorder: EventRecorder::new(timing()), ms: 60_000 };
         let text = "[instance.web]\nvirtual_router_id = 1\ninterface = \"eth0\"\nvirtual_ipaddress = [\"10.0.0.1\"]";
         let config = Arc::new(parse_toml("site.toml", text).0.unwrap());

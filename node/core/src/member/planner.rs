@@ -90,10 +90,10 @@ impl Planner {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_model::{BootNanos, Cause, Role};
+    use leasehold_model::{BootNanos, Cause};
     use leasehold_node_config::document::parse_toml;
     use leasehold_raft_core::lease::{Profile, Timing};
-    use leasehold_raft_core::state::{Command, Entry, Member};
+    use leasehold_raft_core::state::{Command, Entry};
     use proptest::prelude::*;
 
     use super::*;
@@ -115,16 +115,7 @@ mod tests {
     }
 
     fn two_directors() -> State {
-        let member = |node: u64| Member {
-            name: format!("ds{node}"),
-            address: String::new(),
-            role: Role::Director,
-            drained: false,
-            votes: true,
-            incarnation: 1,
-            format: 1,
-        };
-        let members = [1, 2].map(|node| (NodeId(node), member(node))).into();
+        let members = crate::fixtures::directors(2, 1);
         State { cluster: "c".to_owned(), members, ..State::default() }
     }
 

@@ -1,9 +1,9 @@
 //! Tests of the watches of two directors, with a manual clock.
 
-use leasehold_model::{NodeId, Role};
+use leasehold_model::NodeId;
 use leasehold_node_config::document::parse_toml;
 use leasehold_raft_core::state::{
-    Command, Entry, Event, EventKind, FORMAT, JournalRecord, Member, OUTAGES,
+    Command, Entry, Event, EventKind, FORMAT, JournalRecord, OUTAGES,
 };
 
 use super::*;
@@ -37,16 +37,7 @@ fn director(daemon: Daemon, saved: Sightings) -> Director {
 impl Site {
     fn new(settings: &str) -> Self {
         let nodes = [NodeId(1), NodeId(2)];
-        let member = |node| Member {
-            name: format!("ds{node}"),
-            address: String::new(),
-            role: Role::Director,
-            drained: false,
-            votes: true,
-            incarnation: 1,
-            format: FORMAT,
-        };
-        let members = nodes.map(|node| (node, member(node))).into();
+        let members = crate::fixtures::directors(2, FORMAT);
         let mut site = Self {
             state: Arc::new(State { members, ..State::default() }),
             directors: nodes.map(|node| director((node, 1), Sightings::new())),

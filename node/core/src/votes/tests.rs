@@ -1,7 +1,7 @@
 //! The rules for votes, driven through the steps of the membership.
 
 use leasehold_model::GroupId;
-use leasehold_raft_core::state::{FORMAT, Lease, Member};
+use leasehold_raft_core::state::{FORMAT, Lease};
 use leasehold_random::Random;
 
 use super::*;
@@ -18,16 +18,7 @@ struct Site {
 
 impl Site {
     fn of(count: u64) -> Self {
-        let member = |id| Member {
-            name: format!("ds{id}"),
-            address: String::new(),
-            role: Role::Director,
-            drained: false,
-            votes: true,
-            incarnation: 1,
-            format: FORMAT,
-        };
-        let members = (1..=count).map(|id| (NodeId(id), member(id))).collect();
+        let members = crate::fixtures::directors(count, FORMAT);
         let voters = vec![nodes(&[1])];
         let state = State { members, voters, dynamic_quorum: true, ..State::default() };
         let mut site = Self { state, down: BTreeSet::new() };

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, Eligibility, NodeId, Role};
+use leasehold_model::{BootNanos, Eligibility, NodeId};
 use leasehold_node_config::document::parse_toml;
 use leasehold_raft_core::lease::{Profile, Timing};
-use leasehold_raft_core::state::{Command, Entry, Member, State, VOTER_RENEWALS};
+use leasehold_raft_core::state::{Command, Entry, State, VOTER_RENEWALS};
 
 use super::{Contact, Leader, LeaderCommand, Leases, MemberReport, Reply, Settled};
 
@@ -41,16 +41,7 @@ impl Site {
     /// ds3 leads. The first instance prefers ds1, then ds2, then ds3. The order rotates for each
     /// further instance.
     pub(crate) fn new(instances: usize) -> Self {
-        let member = |node| Member {
-            name: format!("ds{node}"),
-            address: String::new(),
-            role: Role::Director,
-            drained: false,
-            votes: true,
-            incarnation: 1,
-            format: VOTER_RENEWALS - 1,
-        };
-        let members = [DS1, DS2, DS3].map(|node| (node, member(node))).into();
+        let members = crate::fixtures::directors(3, VOTER_RENEWALS - 1);
         let state = Arc::new(State { members, applied: 1, ..State::default() });
         let interfaces_up = (0..=instances / 250).map(|link| format!("eth{link}")).collect();
         let director = Director {

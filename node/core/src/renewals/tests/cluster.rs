@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, Eligibility, GroupId, NodeId, Role};
+use leasehold_model::{BootNanos, Eligibility, GroupId, NodeId};
 use leasehold_node_config::document::parse_toml;
 use leasehold_raft_core::lease::{Profile, Timing};
-use leasehold_raft_core::state::{self, Command, Entry, FORMAT, State};
+use leasehold_raft_core::state::{Command, Entry, FORMAT, State};
 
 use crate::leader::{Contact, Leader, LeaderCommand, MemberReport, Reply, Reports, Settled};
 use crate::member::{Fenced, Fencing, KernelCommand, Member, MemberCommand, Settings};
@@ -50,16 +50,7 @@ impl Cluster {
     /// A cluster in which ds1 serves one VIP.
     pub(super) fn serving() -> Self {
         let (now, nodes) = (BootNanos(1_000_000_000_000), [DS1, DS2, DS3]);
-        let member = |node| state::Member {
-            name: format!("ds{node}"),
-            address: String::new(),
-            role: Role::Director,
-            drained: false,
-            votes: true,
-            incarnation: 1,
-            format: FORMAT,
-        };
-        let members = nodes.map(|node| (node, member(node))).into();
+        let members = crate::fixtures::directors(3, FORMAT);
         let (cluster, voters) = ("test".to_owned(), vec![nodes.into()]);
         let state = State { cluster, members, voters, applied: 3, ..State::default() };
         let mut cluster = Self {
