@@ -1,6 +1,7 @@
 //! Notification settings: scripts, FIFOs, mail and webhooks.
 
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -206,6 +207,12 @@ impl Alerts {
             script_environment: self.script_environment.clone(),
             ..Self::default()
         }
+    }
+
+    /// The time after which a notify, quorum or alert script is killed.
+    #[must_use]
+    pub fn notify_timeout(&self) -> Duration {
+        Duration::from_millis(self.notify_timeout_ms.unwrap_or(Self::NOTIFY_TIMEOUT_MS).into())
     }
 }
 

@@ -1,9 +1,13 @@
 //! The destinations of alerts.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
-use leasehold_model::{Alerts, Script, SecretUrl};
-use leasehold_raft_core::state::Alert;
+use leasehold_model::{Alerts, Role, Script, SecretUrl};
+use leasehold_raft_core::state::{Alert, Member};
+
+/// The limit of one member's attempt. A script has its own time in addition.
+const ATTEMPT_WITHIN: Duration = Duration::from_secs(40);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Channel {
@@ -47,6 +51,20 @@ impl Channel {
     #[must_use]
     pub fn needs_director(&self) -> bool {
         matches!(self, Self::Script(_) | Self::Fifo(_))
+    }
+
+    #[must_use]
+    pub fn is_usable_by(&self, member: &Member) -> bool {
+        member.role == Role::Director || !self.needs_director()
+    }
+
+    /// How long one member may try this channel.
+    #[must_use]
+    pub fn time_limit(&self, settings: &Alerts) -> Duration {
+        match self {
+            Self::Script(_) => ATTEMPT_WITHIN + settings.notify_timeout(),
+            Self::Mail | Self::Post(..) | Self::Fifo(_) => ATTEMPT_WITHIN,
+        }
     }
 }
 

@@ -5,6 +5,7 @@
 //! deliveries go to the replicated [`AlertLog`] afterwards, so no alert waits for a commit. A member
 //! keeps what it could not record, and hands that over when the quorum is back.
 
+mod candidates;
 mod channel;
 mod message;
 mod schedule;
@@ -15,6 +16,7 @@ mod watch;
 use leasehold_model::NodeId;
 use leasehold_raft_core::state::{ALERTS, AlertLog, State};
 
+pub use candidates::{Candidate, candidates};
 pub use channel::{Channel, PostFormat, webhook_name};
 pub use message::{Labels, Message};
 pub use schedule::{Attempt, Schedule};

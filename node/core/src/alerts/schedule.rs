@@ -23,7 +23,7 @@ const REPEAT_EVERY: Duration = Duration::from_secs(60);
 const GIVE_UP_AFTER_MS: u64 = 86_400_000;
 
 /// The result of trying a channel.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Attempt {
     /// The server has answered, and will answer the same again.
     Refused,

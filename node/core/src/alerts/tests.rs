@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::HealthVerdict::{self, Degraded, Down, Ok as Well};
-use leasehold_model::{BootNanos, Code, Condition, SmtpServer};
+use leasehold_model::{Alerts, BootNanos, Code, Condition, Role, Script, SmtpServer};
 use leasehold_raft_core::state::{ALERTS_KEPT, Silence, State};
 
 use super::*;
@@ -204,4 +204,25 @@ fn alertmanager_is_reminded_only_while_the_alert_fires() {
     assert_eq!(sender.tries(schedule, manager, Attempt::Delivered, 100), [(4, 1), (64, 1)]);
     sender.sees(&[], 5);
     assert_eq!(sender.tries(schedule, manager, Attempt::Delivered, 100), [(1, 2)]);
+}
+
+#[test]
+fn only_a_director_with_a_quorum_asks_the_others_and_a_witness_is_asked_last() {
+    let mut state = State { members: crate::fixtures::directors(4, ALERTS), ..State::default() };
+    state.members.get_mut(&NodeId(1)).unwrap().role = Role::Witness;
+    let asked = |sender, channel: &Channel, has_quorum| {
+        let all = candidates(&state, NodeId(sender), channel, has_quorum, |node, _| node.0 != 4);
+        Vec::from_iter(all.iter().map(|next| (next.node.0, next.on_failure == Attempt::Failed)))
+    };
+    assert_eq!(asked(3, &Channel::Mail, true), [(3, true), (2, true), (1, false)]);
+    assert_eq!(asked(3, &Channel::Fifo(String::new()), true), [(3, true), (2, true)]);
+    assert_eq!(asked(3, &Channel::Mail, false), [(3, true)]);
+    assert_eq!(asked(1, &Channel::Mail, true), [(1, true)]);
+}
+
+#[test]
+fn a_script_gets_all_of_its_configured_time() {
+    let settings = Alerts { notify_timeout_ms: Some(90_000), ..Alerts::default() };
+    let script = Script { command: "page".to_owned(), user: None, group: None };
+    assert!(Channel::Script(script).time_limit(&settings) > Duration::from_secs(90));
 }

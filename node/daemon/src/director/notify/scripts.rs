@@ -103,12 +103,9 @@ impl Scripts {
         if let Some(number) = mastership.filter(|_| !notification.scripts.is_empty()) {
             self.masters.insert(notification.key.clone(), Mastership { number, killed: None });
         }
-        let timeout_ms = alerts.notify_timeout_ms.unwrap_or(Alerts::NOTIFY_TIMEOUT_MS);
-        let timeout = Duration::from_millis(timeout_ms.into());
         for Call { setting, script, arguments, is_retried } in &notification.scripts {
-            match Job::new(script, alerts, notification.env.clone(), timeout) {
+            match Job::notifying(script, alerts, notification.env.clone()) {
                 Ok(mut job) => {
-                    job.is_patient = true;
                     job.argv.extend(arguments.iter().cloned());
                     let takeover = is_retried.then(|| self.retries.begin(&notification.key));
                     let line = notification.line.clone();

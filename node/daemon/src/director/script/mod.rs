@@ -174,6 +174,15 @@ impl Job {
         let env = configured.chain(env).collect();
         Ok(Self { argv: words, run_as, env, timeout, is_patient: false, start_by: None })
     }
+
+    /// Builds the job for a script that gets a notification or an alert.
+    pub(crate) fn notifying(
+        script: &Script,
+        alerts: &Alerts,
+        env: Vec<(String, String)>,
+    ) -> Result<Self, WordsError> {
+        Ok(Self { is_patient: true, ..Self::new(script, alerts, env, alerts.notify_timeout())? })
+    }
 }
 
 /// The name and value for an entry of `script_environment`. `None` if the daemon lacks the variable.

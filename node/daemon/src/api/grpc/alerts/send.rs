@@ -1,11 +1,9 @@
 //! Sends a message to one channel, from this member or from another.
 
-use std::time::Duration;
-
 use anyhow::{Context, anyhow, ensure};
 use futures::future::join_all;
-use leasehold_model::{Alerts, Global, NodeId, Role};
-use leasehold_node_core::alerts::{Attempt, Channel, Message};
+use leasehold_model::{Global, NodeId};
+use leasehold_node_core::alerts::{Attempt, Candidate, Channel, Message, candidates};
 use leasehold_proto::control::{AlertResult, SendAlertRequest, TestAlertsResponse};
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::state::Member;
@@ -22,9 +20,6 @@ use crate::director::notify::Sink;
 use crate::director::script::{self, Ended, Job};
 use crate::member::delivery::{Mail, Refused};
 
-/// The limit of one member's attempt, whatever the channel's own limit is.
-const ATTEMPT_WITHIN: Duration = Duration::from_secs(40);
-
 /// Limits the threads that can hang while they start `alert_script`.
 static STARTING: Semaphore = Semaphore::const_new(2);
 
@@ -40,9 +35,13 @@ impl ControlService {
         }
         let mut tests = Vec::new();
         for (node, member) in &state.members {
-            for (name, _) in channels.iter().filter(|(_, channel)| can_use(member, channel)) {
+            for (name, channel) in
+                channels.iter().filter(|(_, channel)| channel.is_usable_by(member))
+            {
                 let message = Message::test(&state.cluster, &member.name, unix_ms());
-                tests.push(async move { self.send_from(*node, member, name, &message).await });
+                tests.push(async move {
+                    self.send_from(*node, member, (name, channel), &message).await
+                });
             }
         }
         Ok(Response::new(TestAlertsResponse { results: join_all(tests).await }))
@@ -63,24 +62,18 @@ impl ControlService {
         channel: &Channel,
         message: &Message,
     ) -> Attempt {
-        let (presence, own) = (self.view.presence(), self.view.node);
-        // Without a quorum, the others send their own views.
-        let asks_others = self.view.is_director && presence.no_quorum.is_none();
-        let mut members = Vec::from_iter(&presence.state.members);
-        members.retain(|(node, member)| {
-            let is_asked = asks_others && presence.is_up(**node, member) != Some(false);
-            can_use(member, channel) && (**node == own || is_asked)
-        });
-        members.sort_by_key(|(node, member)| (**node != own, member.role == Role::Witness));
+        let presence = self.view.presence();
+        let may_be_up = |node, member: &Member| presence.is_up(node, member) != Some(false);
+        let has_quorum = presence.no_quorum.is_none();
+        let all = candidates(&presence.state, self.view.node, channel, has_quorum, may_be_up);
         let mut attempt = Attempt::Refused;
-        for (node, member) in members {
-            let result = self.send_from(*node, member, name, message).await;
+        for Candidate { node, member, on_failure } in all {
+            let result = self.send_from(node, member, (name, channel), message).await;
             if result.error.is_none() {
                 return Attempt::Delivered;
             }
-            // A witness often lacks the route or the password, so its failure says little.
-            if !result.refused && (*node == own || member.role == Role::Director) {
-                attempt = Attempt::Failed;
+            if !result.refused {
+                attempt = attempt.max(on_failure);
             }
         }
         attempt
@@ -90,7 +83,7 @@ impl ControlService {
         &self,
         node: NodeId,
         member: &Member,
-        name: &str,
+        (name, channel): (&str, &Channel),
         message: &Message,
     ) -> AlertResult {
         if node == self.view.node {
@@ -106,7 +99,8 @@ impl ControlService {
                 .connect(node, &member.address)
                 .await
                 .context("the member does not answer")?;
-            let reply = timeout(ATTEMPT_WITHIN * 2, peer.send_alert(request)).await?;
+            let limit = channel.time_limit(&self.state().config.global.alerts);
+            let reply = timeout(limit * 2, peer.send_alert(request)).await?;
             reply.map(Response::into_inner).map_err(|status| {
                 let is_old = matches!(status.code(), Code::Unimplemented | Code::PermissionDenied);
                 anyhow!("{}", if is_old { "it runs an earlier version" } else { status.message() })
@@ -120,8 +114,9 @@ impl ControlService {
         let channel = Channel::all(&global.alerts).remove(name);
         let channel = channel.filter(|channel| self.view.is_director || !channel.needs_director());
         let channel = channel.context("this member has no such channel")?;
-        let result = timeout(ATTEMPT_WITHIN, self.transmit(&channel, message, global)).await;
-        let result = result.unwrap_or_else(|_| Err(anyhow!("no result within {ATTEMPT_WITHIN:?}")));
+        let limit = channel.time_limit(&global.alerts);
+        let result = timeout(limit, self.transmit(&channel, message, global)).await;
+        let result = result.unwrap_or_else(|_| Err(anyhow!("no result within {limit:?}")));
         let failures = self.delivery.record(&global.alerts, name, &result);
         if let Err(error) = &result {
             sink(&channel).failed();
@@ -147,10 +142,8 @@ impl ControlService {
                 self.delivery.post(url, formats::post(*format, message)).await
             }
             Channel::Script(script) => {
-                let limit = global.alerts.notify_timeout_ms.unwrap_or(Alerts::NOTIFY_TIMEOUT_MS);
-                let limit = Duration::from_millis(limit.into());
-                let job = Job::new(script, &global.alerts, formats::environment(message), limit)?;
-                let ended = script::run(Job { is_patient: true, ..job }, &STARTING).await;
+                let job = Job::notifying(script, &global.alerts, formats::environment(message))?;
+                let ended = script::run(job, &STARTING).await;
                 ensure!(ended == Ended::Exited(0), Refused(format!("alert_script {ended}")));
                 Ok(())
             }
@@ -162,10 +155,6 @@ impl ControlService {
             }
         }
     }
-}
-
-fn can_use(member: &Member, channel: &Channel) -> bool {
-    member.role == Role::Director || !channel.needs_director()
 }
 
 fn sink(channel: &Channel) -> Sink {
