@@ -59,6 +59,12 @@ pub struct Effective {
 }
 
 impl Effective {
+    /// What `verdict` would make of a server that this member does not check.
+    #[must_use]
+    pub fn assuming(real: &RealServer, verdict: Verdict, overridden: Option<Override>) -> Self {
+        Self::of(real, verdict.into(), verdict == Verdict::Up, false, overridden)
+    }
+
     /// `Disable` takes the server out regardless of its checks. `Drain` and `Weight` only set the
     /// weight of a server that is up, so an override never keeps clients on a failed server.
     ///

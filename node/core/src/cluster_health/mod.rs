@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 pub use absences::is_joining;
 pub use flapping::flapping;
 pub use leasehold_model::HealthVerdict;
+pub use survey::as_listed;
 pub(crate) use survey::survey;
 
 /// The maximum number of conditions in a list, apart from the first of each code.
@@ -263,6 +264,16 @@ mod tests {
         let listed = ClusterHealth::new(found.into_list(), None, 2).conditions;
         let codes = Vec::from_iter(listed.iter().map(|found| found.code));
         assert_eq!(codes, [Code::ForkLost, Code::Fork, Code::BindFailed]);
+    }
+
+    #[test]
+    fn a_normal_state_is_no_fault_without_a_leader_either() {
+        let listed = |code| as_listed(&Condition::new(code, "")).map(|found| found.severity);
+        for code in [Code::RoleStandby, Code::CloudRecovered, Code::BindUntested] {
+            assert_eq!(listed(code), Some(Severity::Notice), "{code:?}");
+        }
+        assert_eq!(listed(Code::RoleClaimed), None);
+        assert_eq!(listed(Code::BindFailed), Some(Code::BindFailed.severity()));
     }
 
     #[test]

@@ -146,9 +146,7 @@ fn of_group(
             // Another instance's role excuses a failed check only on a standby.
             Code::TrackingWarning if holds => condition.severity.max(Severity::Warning),
             Code::TrackingWarning if condition.severity == Severity::Notice => return None,
-            code if code.has(Tag::Pending) => Severity::Notice,
             code if follows_a_role(code, slot, all) && !is_broken() => Severity::Notice,
-            Code::RoleStandby | Code::CloudRecovered => Severity::Notice,
             Code::RoleClaimed => {
                 let claims = all
                     .iter()
@@ -163,12 +161,22 @@ fn of_group(
             }
             // A standby that runs no checks has nothing to say.
             Code::TooFewRealServers if condition.severity == Severity::Notice => return None,
-            _ => condition.severity,
+            _ => return as_listed(condition),
         };
         Some(condition.clone().with_severity(severity))
     };
     let causes = own.filter(|condition| !candidacy.is_consequence(condition));
     worst_of_each(causes.filter_map(judge).chain(unranked(director, candidacy, slot)).collect())
+}
+
+/// A member's condition as it is listed, as far as that needs no comparison with other members.
+#[must_use]
+pub fn as_listed(own: &Condition) -> Option<Condition> {
+    let is_normal =
+        matches!(own.code, Code::RoleStandby | Code::CloudRecovered) || own.code.has(Tag::Pending);
+    let severity = if is_normal { Severity::Notice } else { own.severity };
+    let is_listed = !matches!(own.code, Code::RoleClaimed | Code::NeverHolds);
+    is_listed.then(|| own.clone().with_severity(severity))
 }
 
 /// Of the conditions with the same reason, keeps the worst.

@@ -1,7 +1,7 @@
 //! The cluster's health as this member sees it: the leader's findings, and what only it knows.
 
-use leasehold_model::{Code, Condition, ForeignMaster, Severity, Tag};
-use leasehold_node_core::cluster_health::{ClusterHealth, Collector, flapping};
+use leasehold_model::{Code, Condition, ForeignMaster, Severity};
+use leasehold_node_core::cluster_health::{ClusterHealth, Collector, as_listed, flapping};
 use leasehold_node_core::events::NoQuorum;
 use leasehold_node_core::forks::loss_condition;
 use leasehold_node_core::placement::FailoverPreview;
@@ -149,12 +149,4 @@ fn add_unserved<'a>(
         let since = lease.holder.is_none().then_some(lease.since_unix_ms);
         found.add_since(None, [name], condition.with_severity(severity), since);
     }
-}
-
-/// A condition of this member as the leader would list it, as far as that needs no comparison.
-fn as_listed(own: &Condition) -> Option<Condition> {
-    let is_normal = own.code == Code::RoleStandby || own.code.has(Tag::Pending);
-    let severity = if is_normal { Severity::Notice } else { own.severity };
-    let is_listed = !matches!(own.code, Code::RoleClaimed | Code::NeverHolds);
-    is_listed.then(|| own.clone().with_severity(severity))
 }

@@ -3,11 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
-use leasehold_dataplane::checker::RealServerState;
+use leasehold_dataplane::checker::{Effective, RealServerState, Verdict};
 use leasehold_dataplane::service::{Key, Load};
 use leasehold_model::{
-    Config, Down, Forward, Override, RealName, RealServer, ServerKey, Service, TunnelKind,
-    VipIndex, VirtualServer,
+    Config, Down, Forward, RealName, RealServer, ServerKey, Service, TunnelKind, VipIndex,
+    VirtualServer,
 };
 use leasehold_node_core::placement::FailoverPreview;
 use leasehold_node_core::real_servers::{DirectorReport, RealServerHealth, UNPROVEN, health_of};
@@ -77,7 +77,7 @@ fn server(
         let own = real_server(facts, server, real, load);
         match facts.checks.know_state(server, real) {
             true => own,
-            false => unchecked(own, facts, RealName::new(server, real.address), on_holder),
+            false => unchecked(own, facts, server, real, on_holder),
         }
     };
     let real_servers: Vec<_> = server.real_servers.iter().map(real).collect();
@@ -162,19 +162,18 @@ fn real_server(
 fn unchecked(
     own: status::RealServer,
     facts: &StatusInputs<'_>,
-    name: RealName,
+    server: &VirtualServer,
+    real: &RealServer,
     on_holder: Option<&Down>,
 ) -> status::RealServer {
+    let name = RealName::new(server, real.address);
     // A director that runs the checks sends traffic by its own results.
     let on_holder = on_holder.filter(|_| own.check_results.is_empty());
     let why = on_holder.and_then(|down| down.named.get(&name)).filter(|why| *why != UNPROVEN);
-    let (state, weight) = match (facts.state.overrides.get(&name), why) {
-        (Some(Override::Disable), _) => (RealServerState::Disabled.name(), 0),
-        (_, Some(_)) => (RealServerState::Failed.name(), 0),
-        (Some(Override::Drain), None) => (RealServerState::Drained.name(), 0),
-        (Some(Override::Weight(weight)), None) => ("unknown", *weight),
-        (None, None) => ("unknown", own.configured_weight),
-    };
+    let verdict = if why.is_some() { Verdict::Down } else { Verdict::Up };
+    let Effective { state, weight } =
+        Effective::assuming(real, verdict, facts.state.overrides.get(&name).copied());
+    let state = if state == RealServerState::Up { "unknown" } else { state.name() };
     let up_for = if own.down_for.is_empty() { Vec::new() } else { own.up_for };
     status::RealServer { state: state.to_owned(), up_for, weight, why: why.cloned(), ..own }
 }
