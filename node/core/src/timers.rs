@@ -127,6 +127,9 @@ pub const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// A holder that fails to act on a log entry keeps its lease for this many ttls.
 pub const GRACE_TTLS: u32 = 4;
 
+/// How long a new member may be out of contact before it counts as unreachable.
+pub const JOINS_WITHIN: Duration = Duration::from_secs(30);
+
 /// A starting member has at least this long to catch up with the log before it counts as stuck.
 pub const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(10);
 
@@ -155,6 +158,7 @@ mod tests {
         let minutes = |span: Duration| span.as_secs() / 60;
         for text in [
             format!("at most {} s", s(CHECKED_WITHIN)),
+            format!("admitted less than {} s ago", s(JOINS_WITHIN)),
             format!("eligible for {} s", s(BALANCE_AFTER)),
             format!("stays free for {} s", s(YIELD_SETTLES)),
             format!("or after {} s", s(AGREES_WITHIN)),

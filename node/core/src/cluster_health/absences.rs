@@ -1,12 +1,12 @@
 //! Says why the leader has no report from a member: it is joining, was stopped, or is unreachable.
 
+use std::time::Duration;
+
 use leasehold_model::{Code, Condition};
 use leasehold_raft_core::state::{EventKind, OperatorAction, State};
 
 use super::{Collector, LeaderFindings};
-
-/// A new member that has not reported after this time is unreachable.
-const JOINS_WITHIN_MS: u64 = 30_000;
+use crate::timers::JOINS_WITHIN;
 
 /// Whether a member without a report has only just been admitted.
 #[must_use]
@@ -16,7 +16,8 @@ pub fn is_joining(state: &State, name: &str, unix_ms: u64) -> bool {
     let mut joins = state.journal.events().filter(|event| is_join(&event.what));
     !state.journal.absent.contains_key(name)
         && !state.node_named(name).is_some_and(has_vote)
-        && joins.any(|event| event.at_unix_ms.abs_diff(unix_ms) < JOINS_WITHIN_MS)
+        && joins
+            .any(|event| Duration::from_millis(event.at_unix_ms.abs_diff(unix_ms)) < JOINS_WITHIN)
 }
 
 impl LeaderFindings {
@@ -69,7 +70,7 @@ mod tests {
         let stop = Absence { since_unix_ms: 2, stopped: true };
         Arc::make_mut(&mut state.journal).absent.insert("off".to_owned(), stop);
         let findings = LeaderFindings { conditions: found.into_list(), ..Default::default() };
-        let listed = findings.with_absences(&state, JOINS_WITHIN_MS).conditions;
+        let listed = findings.with_absences(&state, 30_000).conditions;
         let shown =
             listed.iter().map(|own| (own.code, &*own.reason, own.remedy.contains("firewall")));
         let expected = [

@@ -15,16 +15,13 @@ use leasehold_raft_core::state::{
 };
 
 use super::{ms, time_of_day};
-use crate::cluster_health::is_joining;
 use crate::leader::{PlacementInput, Reports};
 use crate::placement::{Candidacy, Comparison, Director, Rank, describe_bar};
 use crate::renewals::Liveness;
+use crate::timers::JOINS_WITHIN;
 
 /// An event about a member is sent again after this many ttls, if the journal still lacks it.
 const REPEAT_AFTER: u32 = 5;
-
-/// A new member has at least this many ttls to get in contact. Voters suspect it before its start.
-const JOINS_WITHIN: u32 = 5;
 
 /// The maximum length of the reason for a move, in bytes.
 const WHY_MAX: usize = 400;
@@ -47,7 +44,7 @@ struct Term {
     led_until: BootNanos,
     /// For each member, the time of its last confirmed renewal or of its daemon's start.
     last_renewal: BTreeMap<NodeId, BootNanos>,
-    /// When each new member first started, until it is in contact.
+    /// When each new member first started, until it is in contact. Voters suspect it even earlier.
     joining: BTreeMap<NodeId, BootNanos>,
     /// Each member's last confirmed renewal that contained a lease.
     last_lease_renewal: BTreeMap<NodeId, BootNanos>,
@@ -273,10 +270,7 @@ impl EventRecorder {
             };
             let is_fresh = heard.is_some_and(|at| now.since(at) < self.timing.renew_interval);
             let is_in_contact = reports.get(*node).is_some() && !is_overdue;
-            let is_late = |at: &BootNanos| {
-                now.since(*at) > self.timing.ttl * JOINS_WITHIN
-                    && !is_joining(&state, &member.name, unix_ms)
-            };
+            let is_late = |at: &BootNanos| now.since(*at) > JOINS_WITHIN;
             if is_in_contact || term.joining.get(node).is_some_and(is_late) {
                 term.joining.remove(node);
             }

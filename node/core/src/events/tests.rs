@@ -197,6 +197,8 @@ fn a_new_member_has_some_time_to_get_in_contact() {
     let (name, address) = ("ds3".to_owned(), "ds3:7400".to_owned());
     bench.commit(Command::Enrol { name, address, role: Role::Director, replaces: None });
     let node = NodeId(bench.state.applied);
+    // The time counts from its start, however long ago it was admitted.
+    bench.ms += 60_000;
     bench.commit(Command::Started { node, incarnation: 1, format: FORMAT });
     for (after_ms, is_lost) in [(2000, false), (4000, false), (30_000, true)] {
         bench.renew(after_ms, DS2);

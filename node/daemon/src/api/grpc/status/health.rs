@@ -1,19 +1,19 @@
 //! The cluster's health as this member sees it: the leader's findings, and what only it knows.
 
+use std::time::Duration;
+
 use leasehold_model::{Code, Condition, ForeignMaster, Severity};
 use leasehold_node_core::cluster_health::{ClusterHealth, Collector, as_listed, flapping};
 use leasehold_node_core::events::NoQuorum;
 use leasehold_node_core::forks::loss_condition;
 use leasehold_node_core::placement::FailoverPreview;
+use leasehold_node_core::timers::JOINS_WITHIN;
 use leasehold_node_core::votes;
 use leasehold_raft::clock::unix_ms;
 
 use super::presence::Presence;
 use super::view::View;
 use crate::support::utc::utc;
-
-/// How long a new member may wait for the log before it suspects its firewall.
-const REACHED_WITHIN_MS: u64 = 5000;
 
 impl View {
     pub(crate) fn cluster_health(
@@ -90,7 +90,8 @@ impl View {
         }
         let is_member = presence.state.members.contains_key(&self.node);
         // The incarnation is the time of the daemon's start, in microseconds.
-        if !is_member && unix_ms().abs_diff(self.incarnation / 1000) < REACHED_WITHIN_MS {
+        let uptime = Duration::from_millis(unix_ms().abs_diff(self.incarnation / 1000));
+        if !is_member && uptime < JOINS_WITHIN {
             let joining = Condition::new(Code::MemberJoining, "it does not know the cluster yet");
             return Some(
                 joining.with_remedy("wait a few seconds").with_severity(Severity::Warning),
