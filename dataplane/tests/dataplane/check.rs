@@ -71,7 +71,6 @@ async fn a_page_has_the_status_that_is_wanted() {
     let refused = ask(&http("/", &[]), address, None).await;
     let Err(CheckError::Http(HttpError { fault, .. })) = refused else { panic!("{refused:?}") };
     assert!(matches!(fault, HttpFault::Status(503)), "{fault}");
-    assert!(fault.to_string().ends_with("HTTP status 503"), "tracking reads this: {fault}");
 }
 
 #[tokio::test]

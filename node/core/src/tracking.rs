@@ -51,6 +51,8 @@ pub struct Facts {
     pub endpoints: BTreeMap<String, ItemState>,
     /// The endpoints whose failure says nothing about a role, such as a dead HTTP server.
     pub silent_endpoints: BTreeSet<String>,
+    /// The HTTP status of each endpoint that has failed because of it.
+    pub failed_statuses: BTreeMap<String, u16>,
     /// By process name. A process without an entry has not been counted yet.
     pub processes: BTreeMap<String, ItemState>,
     /// The number in each tracked file, by name; 0 if the file is missing. A file without an entry

@@ -56,9 +56,8 @@ fn readers(entry: &str, passing: &str, status: u16, is_silent: bool) -> Verdict 
     let config = leasehold_node_config::document::parse_toml("test.toml", &text).0.unwrap();
     let mut facts = Facts::default();
     for name in config.endpoints.keys() {
-        facts
-            .endpoints
-            .insert(name.clone(), ItemState::Failed(format!("unexpected HTTP status {status}")));
+        facts.endpoints.insert(name.clone(), ItemState::Failed("failed".to_owned()));
+        facts.failed_statuses.extend((name != passing).then(|| (name.clone(), status)));
     }
     facts.endpoints.insert(passing.to_owned(), ItemState::Healthy);
     facts.silent_endpoints.extend(is_silent.then(|| "replica".to_owned()));

@@ -5,6 +5,9 @@ use leasehold_model::{Config, Tracking};
 
 use super::{ENDPOINT, Evaluator, Item, ItemState, SCRIPT, combined, weight};
 
+/// The HTTP status by which a server denies a role. Any other is an error.
+const ROLE_DENIED: u16 = 503;
+
 /// The scripts and endpoints that say whether `director` has a role.
 pub(super) fn role_checks(config: &Config, director: &str) -> Tracking {
     let mut all = Tracking::default();
@@ -22,12 +25,6 @@ pub(super) fn role_checks(config: &Config, director: &str) -> Tracking {
     all
 }
 
-/// Whether the check failed with a status other than 503, by which a server denies a role.
-fn is_http_error(state: &ItemState) -> bool {
-    let ItemState::Failed(why) = state else { return false };
-    why.rsplit_once("HTTP status ").is_some_and(|(_, status)| status != "503")
-}
-
 impl Evaluator<'_> {
     pub(super) fn checks_role(&self, item: &Item<'_>) -> bool {
         self.instance.follow_role && item.weight == 0 && [SCRIPT, ENDPOINT].contains(&item.kind)
@@ -40,7 +37,11 @@ impl Evaluator<'_> {
             (SCRIPT, true) => self.roles.scripts.contains_key(item.name),
             (ENDPOINT, true) => self.roles.endpoints.contains_key(item.name),
             (ENDPOINT, false) => {
-                !is_http_error(&item.state) && self.is_refused_by_server_with_role(item.name)
+                self.facts
+                    .failed_statuses
+                    .get(item.name)
+                    .is_none_or(|status| *status == ROLE_DENIED)
+                    && self.is_refused_by_server_with_role(item.name)
             }
             _ => false,
         }

@@ -1,13 +1,13 @@
 //! Probes each tracked endpoint at its interval, with the checkers that real servers have.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_dataplane::Sources;
 use leasehold_dataplane::health::{CheckError, HttpError, HttpFault, Prober};
 use leasehold_model::{Config, TrackEndpoint, Tracking};
 use leasehold_node_core::last_result::{LastResult, ResultKind};
-use leasehold_node_core::tracking::{ItemState, Streak};
+use leasehold_node_core::tracking::{Facts, ItemState, Streak};
 use leasehold_raft::clock::unix_ms;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior};
@@ -35,9 +35,32 @@ struct Running {
 struct Results {
     last: LastResult,
     passes: Streak,
-    state: ItemState,
     responses: Streak,
+    /// What the probes have shown, after `rise` and `fall`.
+    finding: Finding,
+}
+
+/// What tracking knows of an endpoint.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Finding {
+    state: ItemState,
+    /// The probe failed locally, or got no HTTP response.
     is_silent: bool,
+    failed_status: Option<u16>,
+}
+
+impl Finding {
+    pub(super) fn silent(state: ItemState) -> Self {
+        Self { state, is_silent: true, failed_status: None }
+    }
+
+    pub(super) fn write_to(self, facts: &mut Facts, name: String) {
+        facts.silent_endpoints.remove(&name);
+        facts.silent_endpoints.extend(self.is_silent.then(|| name.clone()));
+        facts.failed_statuses.remove(&name);
+        facts.failed_statuses.extend(self.failed_status.map(|status| (name.clone(), status)));
+        facts.endpoints.insert(name, self.state);
+    }
 }
 
 /// The result of one probe.
@@ -47,8 +70,7 @@ pub(super) struct Report {
     task: u64,
     took: Duration,
     failure: Option<String>,
-    /// The probe failed locally, or got no HTTP response.
-    is_silent: bool,
+    finding: Finding,
 }
 
 impl Endpoints {
@@ -90,7 +112,7 @@ impl Endpoints {
     /// Returns whether the endpoint's state changed.
     pub(super) fn handle_report(
         &mut self,
-        Report { name, task, took, failure, is_silent }: Report,
+        Report { name, task, took, failure, finding }: Report,
     ) -> bool {
         let Some(running) = self.running.get_mut(&name).filter(|running| running.task == task)
         else {
@@ -100,9 +122,9 @@ impl Endpoints {
         let kind = if failure.is_some() { ResultKind::Failed } else { ResultKind::Passed };
         results.last.record(kind, failure.as_deref().unwrap_or_default(), Some(took), unix_ms());
         let has_new_state = results.passes.handle_result(failure.is_none(), *rise, *fall);
-        let has_new_reason = results.responses.handle_result(!is_silent, 1, *fall);
+        let has_new_reason = results.responses.handle_result(!finding.is_silent, 1, *fall);
         if has_new_reason {
-            results.is_silent = is_silent;
+            results.finding.is_silent = finding.is_silent;
         }
         if !(has_new_state || (has_new_reason && failure.is_some())) {
             return has_new_reason;
@@ -111,29 +133,20 @@ impl Endpoints {
             None => tracing::info!(endpoint = %name, "the endpoint is up"),
             Some(why) => tracing::warn!(endpoint = %name, "the endpoint failed: {why}"),
         }
-        results.state = state_after(failure);
+        results.finding = Finding { is_silent: results.finding.is_silent, ..finding };
         true
     }
 
-    pub(super) fn states(&self) -> BTreeMap<String, ItemState> {
-        self.running
-            .iter()
-            .map(|(name, running)| (name.clone(), running.results.state.clone()))
-            .collect()
+    pub(super) fn write_to(&self, facts: &mut Facts) {
+        (facts.endpoints, facts.silent_endpoints, facts.failed_statuses) = Default::default();
+        for (name, running) in &self.running {
+            running.results.finding.clone().write_to(facts, name.clone());
+        }
     }
 
     pub(super) fn last_results(&self) -> impl Iterator<Item = (&String, &LastResult)> {
         self.running.iter().map(|(name, running)| (name, &running.results.last))
     }
-
-    pub(super) fn silent(&self) -> BTreeSet<String> {
-        let silent = self.running.iter().filter(|(_, running)| running.results.is_silent);
-        silent.map(|(name, _)| name.clone()).collect()
-    }
-}
-
-pub(super) fn state_after(failure: Option<String>) -> ItemState {
-    failure.map_or(ItemState::Healthy, |why| ItemState::Failed(format!("failed: {why}")))
 }
 
 /// How one director probes an endpoint.
@@ -152,15 +165,27 @@ impl Probe {
         Self { prober, is_http: url.reveal().starts_with("http") }
     }
 
-    /// Returns the failure, and whether the endpoint is silent. A local error counts as a failure
+    /// Returns the failure, and what it means for tracking. A local error counts as a failure
     /// too: the director can't show that its service works.
-    pub(super) async fn run(&self) -> (Option<String>, bool) {
-        let Some(prober) = &self.prober else {
-            return (Some("its URL is invalid".to_owned()), true);
+    pub(super) async fn run(&self) -> (Option<String>, Finding) {
+        let failed = |why: String, is_silent, failed_status| {
+            let state = ItemState::Failed(format!("failed: {why}"));
+            (Some(why), Finding { state, is_silent, failed_status })
         };
-        let Err(error) = prober.probe().await else { return (None, false) };
-        let is_silent = if self.is_http { !has_response(&error) } else { !error.is_verdict() };
-        (Some(error.to_string()), is_silent)
+        let Some(prober) = &self.prober else {
+            return failed("its URL is invalid".to_owned(), true, None);
+        };
+        match &prober.probe().await {
+            Ok(()) => (None, Finding { state: ItemState::Healthy, ..Finding::default() }),
+            Err(error @ CheckError::Http(HttpError { fault: HttpFault::Status(status), .. })) => {
+                failed(error.to_string(), false, Some(*status))
+            }
+            Err(error) => {
+                let is_silent =
+                    if self.is_http { !is_wrong_body(error) } else { !error.is_verdict() };
+                failed(error.to_string(), is_silent, None)
+            }
+        }
     }
 }
 
@@ -176,16 +201,16 @@ async fn repeat(
     loop {
         start.tick().await;
         let begun = Instant::now();
-        let (failure, is_silent) = probe.run().await;
+        let (failure, finding) = probe.run().await;
         let took = begun.elapsed();
         sender
-            .send(Observed::Endpoint(Report { name: name.clone(), task, took, failure, is_silent }))
+            .send(Observed::Endpoint(Report { name: name.clone(), task, took, failure, finding }))
             .await
             .ok()?;
     }
 }
 
-fn has_response(error: &CheckError) -> bool {
-    use HttpFault::{Match, NoMatch, Status};
-    matches!(error, CheckError::Http(HttpError { fault: Status(_) | Match | NoMatch, .. }))
+fn is_wrong_body(error: &CheckError) -> bool {
+    use HttpFault::{Match, NoMatch};
+    matches!(error, CheckError::Http(HttpError { fault: Match | NoMatch, .. }))
 }

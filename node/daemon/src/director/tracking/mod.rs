@@ -194,8 +194,7 @@ impl Tracker {
         self.scripts.reconcile(config, &self.name, &followed, sender);
         self.facts.scripts = self.scripts.conditions();
         self.endpoints.reconcile(config, &self.name, &followed, sender);
-        self.facts.endpoints = self.endpoints.states();
-        self.facts.silent_endpoints = self.endpoints.silent();
+        self.endpoints.write_to(&mut self.facts);
         self.reconcile_files(&followed, sender);
         self.reconcile_processes(&followed, sender);
         self.reconcile_interfaces();
@@ -260,8 +259,7 @@ impl Tracker {
                 if !self.endpoints.handle_report(report) {
                     return false;
                 }
-                self.facts.endpoints = self.endpoints.states();
-                self.facts.silent_endpoints = self.endpoints.silent();
+                self.endpoints.write_to(&mut self.facts);
             }
             Observed::Script(report) => {
                 self.scripts.handle_report(report, &self.config, now);

@@ -11,7 +11,8 @@ use leasehold_node_core::tracking::{Facts, ItemState, ProcessName, tracked_items
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::{describe_bad_count, endpoints, files, processes, scripts};
+use super::endpoints::{Finding, Probe};
+use super::{describe_bad_count, files, processes, scripts};
 use crate::director::script::{Ended, split};
 
 /// Adds the numbers of new and changed files to `facts`. A file that is not read in time has none.
@@ -62,7 +63,7 @@ pub(crate) async fn probe(
         let check = |endpoint: &TrackEndpoint| endpoint.check(endpoint.url_of(director));
         let (old, new) = (before.endpoints.get(name), &after.endpoints[name]);
         if !has_result(&facts.endpoints, name) || old.map(check) != Some(check(new)) {
-            requests.push(limited(name, endpoint(new, director, sources), |late| (late, true)));
+            requests.push(limited(name, endpoint(new, director, sources), Finding::silent));
         }
     }
     for name in tracked.processes.keys() {
@@ -75,10 +76,8 @@ pub(crate) async fn probe(
         tokio::join!(join_all(runs), join_all(requests), join_all(counts));
     facts.scripts.extend(runs);
     facts.processes.extend(counts);
-    for (name, (state, is_silent)) in requests {
-        facts.silent_endpoints.remove(&name);
-        facts.silent_endpoints.extend(is_silent.then(|| name.clone()));
-        facts.endpoints.insert(name, state);
+    for (name, finding) in requests {
+        finding.write_to(&mut facts, name);
     }
     facts
 }
@@ -113,14 +112,8 @@ async fn script(config: &Config, name: &str, director: &str, is_new: bool) -> It
     }
 }
 
-/// The endpoint's state, and whether it is silent.
-async fn endpoint(
-    settings: &TrackEndpoint,
-    director: &str,
-    sources: &Sources,
-) -> (ItemState, bool) {
-    let (failure, is_silent) = endpoints::Probe::new(settings, director, sources).run().await;
-    (endpoints::state_after(failure), is_silent)
+async fn endpoint(settings: &TrackEndpoint, director: &str, sources: &Sources) -> Finding {
+    Probe::new(settings, director, sources).run().await.1
 }
 
 async fn process(process: &TrackProcess) -> ItemState {
