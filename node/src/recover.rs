@@ -24,8 +24,8 @@ use leasehold_dataplane::fence::Fence;
 use leasehold_model::{NodeId, Role};
 use leasehold_raft::Peer;
 use leasehold_raft::clock::unix_ms;
-use leasehold_raft::identity::{Directory, Identity, Settings, check_address, found};
-use leasehold_raft::state::{Member, Predecessor, State, Succession};
+use leasehold_raft::identity::{Directory, Identity, SavedFile, Settings, check_address, found};
+use leasehold_raft::state::{AlertLog, Member, Predecessor, State, Succession};
 use leasehold_raft::store::{self, StoreContents};
 
 use super::need_root;
@@ -232,9 +232,7 @@ fn rebuild(
     let store = founded.directory.store();
     store::create_recovered(&store, (founded.node, peer), survey.last, state)?;
     // The new cluster then tells the end of the outage.
-    if let Some(alerts) = Directory::read_alerts(old.path()) {
-        Directory::save_alerts(&path, alerts.as_bytes())?;
-    }
+    SavedFile::ALERTS.save(&path, &SavedFile::ALERTS.read::<AlertLog>(old.path()))?;
     // With a non-zero incarnation, a missing store counts as data loss. The update also syncs the
     // store's directory entry.
     founded.directory.update(|settings| settings.incarnation = 1)?;

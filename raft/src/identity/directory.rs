@@ -32,7 +32,9 @@ use tokio::net::UnixListener;
 use super::addresses::PeerAddresses;
 use super::files::Lock;
 use super::tls::NodeCertificate;
-use super::{Authority, Error, Fingerprint, HostAddresses, NodeRights, Settings, files, pem, tls};
+use super::{
+    Authority, Error, Fingerprint, HostAddresses, NodeRights, SavedFile, Settings, files, pem, tls,
+};
 
 pub(super) const SETTINGS: &str = "node.json";
 pub(super) const CA: &str = "ca.pem";
@@ -44,9 +46,6 @@ const STORE: &str = "store";
 const LOCK: &str = "lock";
 const SOCKET: &str = "control.sock";
 const LAST_MATCH: &str = "last-match.json";
-const ATTACHMENTS: &str = "attachments.json";
-const OUTAGES: &str = "outages.json";
-const ALERTS: &str = "alerts.json";
 const GUARD_LOCK: &str = "guard.lock";
 
 /// The size of `sockaddr_un.sun_path`, without the terminating NUL.
@@ -146,34 +145,6 @@ impl Directory {
         files::write(dir, LAST_MATCH, record)
     }
 
-    /// The record of the cloud addresses that were last seen on this director, if it is readable.
-    #[must_use]
-    pub fn read_attachments(dir: &Path) -> Option<String> {
-        files::read(&dir.join(ATTACHMENTS)).ok()
-    }
-
-    /// Replaces that record, durably.
-    pub fn save_attachments(dir: &Path, record: &[u8]) -> Result<(), Error> {
-        files::write(dir, ATTACHMENTS, record)
-    }
-
-    /// The file that says when the running outages began.
-    #[must_use]
-    pub fn outages(dir: &Path) -> PathBuf {
-        dir.join(OUTAGES)
-    }
-
-    /// The record of the alerts that the cluster's log does not have yet, if it is readable.
-    #[must_use]
-    pub fn read_alerts(dir: &Path) -> Option<String> {
-        files::read(&dir.join(ALERTS)).ok()
-    }
-
-    /// Replaces that record, durably.
-    pub fn save_alerts(dir: &Path, record: &[u8]) -> Result<(), Error> {
-        files::write(dir, ALERTS, record)
-    }
-
     /// Whether `dir` holds a node, or the remains of a node that has run.
     #[must_use]
     pub fn is_occupied(dir: &Path) -> bool {
@@ -197,9 +168,9 @@ impl Directory {
             SOCKET,
             GUARD_LOCK,
             LAST_MATCH,
-            ATTACHMENTS,
-            OUTAGES,
-            ALERTS,
+            SavedFile::ATTACHMENTS.name,
+            SavedFile::OUTAGES.name,
+            SavedFile::ALERTS.name,
             HOSTS,
             SETTINGS,
             CA,

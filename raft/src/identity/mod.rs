@@ -18,6 +18,7 @@ mod names;
 mod pem;
 mod renewal;
 mod rights;
+mod saved;
 mod secret;
 mod settings;
 mod signature;
@@ -37,6 +38,7 @@ pub use join::{Founded, PendingJoin, answer_join, complete_join, found, prepare_
 pub use names::{NodeRights, check_client};
 pub use renewal::Expiry;
 pub use rights::Rights;
+pub use saved::SavedFile;
 pub use secret::{Purpose, SharedSecret};
 pub use settings::{Addresses, KnownPeer, Moved, Settings, check_address, check_name};
 pub use signature::is_signed_by;

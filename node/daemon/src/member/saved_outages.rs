@@ -3,9 +3,6 @@
 //! The file is written only around an outage, and is not synced. Without it, the next daemon relies
 //! on its peers, or records a lower bound.
 
-use std::fs::{self, OpenOptions};
-use std::io::Write;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 use std::time::Duration;
 
@@ -13,7 +10,7 @@ use leasehold_model::BootNanos;
 use leasehold_node_core::outages::{Daemon, Sightings, boot_ms, shifted};
 use leasehold_node_lease::Outages;
 use leasehold_raft::clock::{boot_now, unix_ms};
-use leasehold_raft::identity::Directory;
+use leasehold_raft::identity::SavedFile;
 use leasehold_raft::state::Precision;
 use serde::{Deserialize, Serialize};
 
@@ -63,19 +60,13 @@ fn wall_clock_ahead_ms() -> i64 {
 }
 
 fn read(data_dir: &Path) -> Saved {
-    let bytes = fs::read(Directory::outages(data_dir)).unwrap_or_default();
-    serde_json::from_slice(&bytes).unwrap_or_default()
+    SavedFile::OUTAGES.read(data_dir)
 }
 
 fn write(data_dir: &Path, saved: &Saved) {
-    let path = Directory::outages(data_dir);
-    // On a full disk, no file is better than an outdated one.
-    let _ = fs::remove_file(&path);
     if saved.running.is_empty() && saved.fence_closed.is_none() {
-        return;
-    }
-    let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-    if let Err(error) = file.and_then(|mut file| file.write_all(&serde_json::to_vec(saved)?)) {
+        SavedFile::OUTAGES.remove(data_dir);
+    } else if let Err(error) = SavedFile::OUTAGES.save(data_dir, saved) {
         tracing::debug!(%error, "could not save the running outages");
     }
 }

@@ -8,7 +8,6 @@ mod hetzner;
 mod http;
 pub(super) mod preflight;
 mod provider;
-mod record;
 mod task;
 
 use std::collections::BTreeMap;
@@ -16,11 +15,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use leasehold_dataplane::Sources;
-use leasehold_model::{AttachmentStatus, Condition, Config, Role};
+use leasehold_model::{AttachmentStatus, Condition, Config, Epoch, Role};
 use leasehold_node_core::renewals::Liveness;
 use leasehold_node_core::report::Fact;
 use leasehold_node_core::serving::attachment::{Attachment, Intervals};
 use leasehold_node_lease::{Outages, ReportSender};
+use leasehold_raft::identity::SavedFile;
 use leasehold_raft::state::State;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -29,8 +29,7 @@ use super::holding::Holding;
 use crate::member::events::Reporter;
 use crate::support::paced::Paced;
 pub use provider::private_vips;
-use provider::{Provider, Target};
-use record::Record;
+use provider::{Addresses, Provider, Target};
 use task::{Context, Task};
 
 #[derive(Clone)]
@@ -48,6 +47,12 @@ pub(crate) struct Inputs {
 /// What the tasks report, by instance.
 type Statuses = BTreeMap<String, (AttachmentStatus, Option<Condition>)>;
 
+/// Each instance's addresses that were last seen here, and the lease under which they came.
+///
+/// If the provider is down after a restart, nothing else can tell where the lease belongs. The
+/// record only ranks directors that lack access, and the first read corrects it.
+type Record = BTreeMap<String, (Addresses, Epoch)>;
+
 struct RunningTask {
     target: Target,
     context: watch::Sender<Context>,
@@ -62,9 +67,9 @@ impl Drop for RunningTask {
 
 /// Runs until the daemon stops.
 pub(crate) async fn run(mut inputs: Inputs, data_dir: PathBuf) {
-    let mut restored = record::read(&data_dir);
-    let (saved, records) = watch::channel(restored.clone());
-    tokio::spawn(record::keep_saved(data_dir, records));
+    let loss = "only the provider can tell where the addresses are";
+    let saved = SavedFile::ATTACHMENTS.keep_saved::<Record>(data_dir, loss);
+    let mut restored = saved.borrow().clone();
     let (statuses, mut changes) = watch::channel(Statuses::new());
     let mut tasks = BTreeMap::<String, RunningTask>::new();
     let (mut config, mut directors) = (Arc::<Config>::default(), 0);

@@ -1,9 +1,7 @@
 //! The alerts and deliveries that the cluster's log lacks. They are proposed as soon as that is
 //! possible, and saved until then, so that an incident's end is told after a restart or a `recover`.
 
-use std::path::PathBuf;
-
-use leasehold_raft::identity::Directory;
+use leasehold_raft::identity::SavedFile;
 use leasehold_raft::state::{ALERTS, AlertLog, Command};
 use tokio::sync::watch;
 
@@ -12,9 +10,7 @@ use crate::api::grpc::control::ControlService;
 
 pub(super) fn spawn(control: &ControlService) -> watch::Sender<AlertLog> {
     let data_dir = control.view.address.data_dir();
-    let saved = Directory::read_alerts(&data_dir).and_then(|text| serde_json::from_str(&text).ok());
-    let unrecorded = watch::Sender::new(saved.unwrap_or_default());
-    tokio::spawn(keep_saved(data_dir, unrecorded.subscribe()));
+    let unrecorded = SavedFile::ALERTS.keep_saved(data_dir, "an alert may be repeated or lost");
     tokio::spawn(record(control.clone(), unrecorded.clone()));
     unrecorded
 }
@@ -34,16 +30,5 @@ async fn record(control: ControlService, unrecorded: watch::Sender<AlertLog>) {
             }
         }
         let _ = tokio::time::timeout(INTERVAL, changes.changed()).await;
-    }
-}
-
-async fn keep_saved(data_dir: PathBuf, mut changes: watch::Receiver<AlertLog>) {
-    while changes.changed().await.is_ok() {
-        let (data_dir, own) = (data_dir.clone(), changes.borrow_and_update().clone());
-        let save =
-            move || anyhow::Ok(Directory::save_alerts(&data_dir, &serde_json::to_vec(&own)?)?);
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(save).await {
-            tracing::warn!("{error}; after a restart, an alert may be repeated or lost");
-        }
     }
 }
