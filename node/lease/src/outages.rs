@@ -86,6 +86,12 @@ impl Outages {
         self.with_watch(|watch, times| watch.to_save(times, ttl, boot_now()))
     }
 
+    /// See [`OutageWatch::is_idle`].
+    #[must_use]
+    pub fn is_idle(&self, state: &State, ttl: Duration) -> bool {
+        self.with_watch(|watch, times| watch.is_idle(state, times, ttl, boot_now()))
+    }
+
     /// Tells every peer that this director serves, and adds the replies to `ended`.
     pub async fn ask_peers(
         &self,

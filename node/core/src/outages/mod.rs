@@ -47,6 +47,10 @@ pub struct OutageWatch {
     groups: BTreeMap<GroupId, History>,
     /// The leases whose move has no outage in the journal yet.
     unrecorded: BTreeSet<(GroupId, Epoch)>,
+    /// The count of the timestamps' endings at the last update.
+    endings: u64,
+    /// The holders, if [`Self::to_save`] has found no outage and nothing has changed since.
+    idle_holders: Option<BTreeSet<Daemon>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -113,6 +117,8 @@ impl OutageWatch {
             had_quorum: false,
             groups: groups.collect(),
             unrecorded: BTreeSet::new(),
+            endings: 0,
+            idle_holders: None,
         }
     }
 
@@ -125,6 +131,7 @@ impl OutageWatch {
         times: &Timestamps,
         now: BootNanos,
     ) -> EndedOutages {
+        (self.endings, self.idle_holders) = (times.endings, None);
         let before = std::mem::replace(&mut self.state, state.clone());
         if !Arc::ptr_eq(&before.journal, &state.journal) {
             self.read_journal(now);
@@ -164,6 +171,7 @@ impl OutageWatch {
         times: &Timestamps,
         now: BootNanos,
     ) -> Sightings {
+        self.idle_holders = None;
         let mut sightings = Sightings::new();
         for &(group, epoch) in leases {
             let Some(history) = self.groups.get_mut(&group) else { continue };
@@ -193,8 +201,10 @@ impl OutageWatch {
     /// The running outages that the next daemon should know of. An outage that another director is
     /// about to end is left out: this member might never learn of that end.
     #[must_use]
-    pub fn to_save(&self, times: &Timestamps, ttl: Duration, now: BootNanos) -> Sightings {
+    pub fn to_save(&mut self, times: &Timestamps, ttl: Duration, now: BootNanos) -> Sightings {
         let mut running = self.running(times, ttl, now);
+        let holders = self.groups.values().filter_map(|history| Some(history.tenure?.holder));
+        self.idle_holders = running.is_empty().then(|| holders.collect());
         running.retain(|group, sighting| {
             let lease = self.state.leases.get(group).filter(|lease| lease.epoch > sighting.epoch);
             let successor = lease.and_then(|lease| self.holder_of(lease));
@@ -202,6 +212,22 @@ impl OutageWatch {
                 && successor.is_none_or(|(node, _)| node == self.own.0)
         });
         running
+    }
+
+    /// Whether there is nothing to update or save, given the same local view. This visits no group.
+    #[must_use]
+    pub fn is_idle(
+        &self,
+        state: &State,
+        times: &Timestamps,
+        ttl: Duration,
+        now: BootNanos,
+    ) -> bool {
+        let is_heard = |holder: &Daemon| {
+            *holder == self.own || times.heard.get(holder).is_some_and(|at| now.since(*at) < ttl)
+        };
+        (self.state.applied, self.endings) == (state.applied, times.endings)
+            && self.idle_holders.as_ref().is_some_and(|holders| holders.iter().all(is_heard))
     }
 
     fn holder_of(&self, lease: &Lease) -> Option<Daemon> {

@@ -94,7 +94,7 @@ impl Site {
     }
 
     fn restart(&mut self, nth: usize) {
-        let Director { watch, times, .. } = &self.directors[nth];
+        let Director { watch, times, .. } = &mut self.directors[nth];
         let node = watch.own.0;
         self.directors[nth] = director((node, 2), watch.to_save(times, TTL, self.now));
         self.update(nth);
@@ -126,6 +126,17 @@ impl Site {
     fn assert_ends(&mut self, nth: usize, reaches_peer: bool, outage: &str) {
         let text = self.serve(nth, reaches_peer);
         assert!(text.contains(&format!("(down for {outage})")), "{text}");
+    }
+
+    /// Polls as the daemon does. Returns whether that visited the groups.
+    fn poll(&mut self, nth: usize) -> bool {
+        let Director { watch, local, times } = &mut self.directors[nth];
+        let is_busy = !watch.is_idle(&self.state, times, TTL, self.now);
+        if is_busy {
+            watch.update(local, &self.state, times, self.now);
+            let _saved = watch.to_save(times, TTL, self.now);
+        }
+        is_busy
     }
 
     fn running(&self, nth: usize) -> Option<String> {
@@ -308,5 +319,20 @@ fn a_lease_that_went_on_without_a_member_has_outlived_its_sighting() {
         site.pass(840_000);
         let stale = outlived(&seen, member, &site.state, site.now, 900_000);
         assert_eq!(stale.contains(&WEB), is_outlived, "{member} {lost_ms} {end_ms}");
+    }
+}
+
+#[test]
+fn a_poll_visits_the_groups_only_around_an_outage() {
+    for fault in ["closed", "released", "silent"] {
+        let (mut site, nth) = (Site::new(""), usize::from(fault != "closed"));
+        assert_eq!([site.poll(nth), site.poll(nth)], [true, false], "{fault}");
+        let lease = [(WEB, site.epoch())];
+        match fault {
+            "closed" => site.close(0),
+            "released" => site.directors[1].times.handle_release(NodeId(1), &lease, TTL, site.now),
+            _ => site.pass(1100),
+        }
+        assert_eq!([site.poll(nth), site.poll(nth)], [true, true], "{fault}");
     }
 }

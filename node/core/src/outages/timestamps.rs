@@ -24,6 +24,8 @@ pub struct Timestamps {
     pub(super) ready: BTreeMap<GroupId, BootNanos>,
     /// When this director last found that its cloud addresses were elsewhere.
     pub(super) detached: BTreeMap<GroupId, BootNanos>,
+    /// Counts the changes that can end a tenure.
+    pub(super) endings: u64,
 }
 
 impl Timestamps {
@@ -44,6 +46,7 @@ impl Timestamps {
         }
         for &(group, epoch) in leases {
             if self.released.get(&group).is_none_or(|(known, _)| *known < epoch) {
+                self.endings += 1;
                 self.released.insert(group, (epoch, now));
             }
         }
@@ -51,6 +54,7 @@ impl Timestamps {
 
     /// If the daemon was frozen, the fence closed by itself at the deadline.
     pub fn handle_closed(&mut self, group: GroupId, lease: OpenLease, now: BootNanos) {
+        self.endings += 1;
         self.closed.insert(group, (lease, now.min(lease.until)));
         self.ready.remove(&group);
     }
@@ -61,6 +65,7 @@ impl Timestamps {
     }
 
     pub fn handle_detached(&mut self, group: GroupId, now: BootNanos) {
+        self.endings += 1;
         self.detached.insert(group, now.before(CLOUD_LOST_AFTER));
         self.ready.remove(&group);
     }

@@ -101,8 +101,11 @@ impl OutageRecorder {
     async fn poll(&self) {
         loop {
             self.raft.pause(self.raft.timing().ttl / 4).await;
-            self.update();
-            self.save().await;
+            let state = self.raft.state().borrow().clone();
+            if !self.outages.is_idle(&state, self.raft.timing().ttl) {
+                self.update();
+                self.save().await;
+            }
         }
     }
 
