@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::mpsc::{self, Receiver};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use leasehold_dataplane::health::{CheckError, Prober};
 use leasehold_model::{Check, CheckKind, HttpCheck, Source, Url};
@@ -145,32 +145,47 @@ fn connections() -> Vec<String> {
 /// The TIME_WAIT state as `/proc/net/tcp` shows it.
 const TIME_WAIT: &str = "06";
 
-/// The message that stops the next test's server; shorter than any request.
-const LAST: &[u8] = b"last";
+/// The states other than `allowed` that remain in `ns`. The wait is shorter than TIME_WAIT's minute.
+///
+/// The kernel can lose a FIN that arrives during `close`. The two ends then stay in FIN_WAIT2 and
+/// LAST_ACK until it is sent again, 200 ms later.
+fn lasting_connections(ns: &str, allowed: Option<&str>) -> Vec<String> {
+    let until = Instant::now() + PATIENT;
+    loop {
+        let mut states = in_ns(ns, connections);
+        states.retain(|state| Some(state.as_str()) != allowed);
+        if states.is_empty() || Instant::now() > until {
+            return states;
+        }
+        // Sleeps because no event tells of a closed socket's end.
+        thread::sleep(Duration::from_millis(50));
+    }
+}
 
 #[test]
 fn ten_thousand_checks_leave_no_sockets_on_the_real_server() {
     let bed = Bed::new();
+    // A reset that is lost during the server's `close` is not sent again.
+    in_ns(&bed.client, || std::fs::write("/proc/sys/net/ipv4/tcp_fin_timeout", "5")).expect("root");
     let real = SocketAddr::new(CLIENT_IP.into(), 80);
     let listener = in_ns(&bed.client, move || TcpListener::bind(real).expect("a free port"));
     // With HTTP/1.0 the server closes first, which normally leaves the server in TIME_WAIT.
     let (sender, receiver) = mpsc::sync_channel(1);
     let server = thread::spawn(move || {
         let mut answered = 0;
-        loop {
+        for _ in 0..11_000 {
             let (mut stream, _) = listener.accept().expect("a connection");
             let asked = stream.read(&mut [0; 1024]).unwrap_or(0);
-            if asked == LAST.len() {
-                return answered;
-            }
             if asked > 0 && stream.write_all(b"HTTP/1.0 200 OK\r\n\r\nwell").is_ok() {
                 answered += 1;
             }
             sender.send(()).expect("a test");
         }
+        answered
     });
-    let left = block_in_ns(&bed.director, move || async move {
-        let of = |kind| Prober::new(&Check::new(kind), real, None).expect("it asks the network");
+    block_in_ns(&bed.director, move || async move {
+        let check = |kind| Check { connect_timeout_ms: 20_000, ..Check::new(kind) };
+        let of = |kind| Prober::new(&check(kind), real, None).expect("it asks the network");
         for (prober, times) in [(of(CheckKind::Tcp), 10_000), (of(http()), 1000)] {
             for _ in 0..times {
                 prober.probe().await.expect("the check passes");
@@ -178,20 +193,13 @@ fn ten_thousand_checks_leave_no_sockets_on_the_real_server() {
                 receiver.recv_timeout(PATIENT).expect("the server goes on");
             }
         }
-        connections()
     });
-    let open: Vec<_> = left.iter().filter(|state| *state != TIME_WAIT).collect();
-    assert_eq!(open, Vec::<&String>::new(), "with the director, which ends them first");
-    let left = in_ns(&bed.client, move || {
-        let mut last = std::net::TcpStream::connect(real).expect("it accepts");
-        last.write_all(LAST).expect("a reader");
-        let answered = server.join().expect("it was asked to end");
-        drop(last);
-        (answered, connections())
-    });
-    let (answered, mut left) = left;
-    assert_eq!(answered, 1000);
-    // Ignore both ends of the last connection, which the test itself opened.
-    left.truncate(left.len().saturating_sub(2));
-    assert_eq!(left, Vec::<String>::new(), "with the real server");
+    assert_eq!(server.join().expect("it has closed every connection"), 1000);
+    let left = lasting_connections(&bed.director, Some(TIME_WAIT));
+    assert_eq!(left, Vec::<String>::new(), "with the director, which ends them first");
+    assert_eq!(
+        lasting_connections(&bed.client, None),
+        Vec::<String>::new(),
+        "with the real server"
+    );
 }
