@@ -19,6 +19,9 @@ const ROOTS: &str = "/run/leasehold-lab";
 
 const RUN: &str = "/run";
 
+/// If a host has a BPF file system here, its programs get that one in place of this machine's.
+pub(crate) const OWN_PINS: &str = "/run/bpf";
+
 /// The demo writes to neither directory, and must work on kernels without overlayfs.
 const OVERLAID: &[&str] = if cfg!(feature = "full") { &["/etc", "/var/lib"] } else { &[] };
 
@@ -92,6 +95,9 @@ impl Files {
                 bind(directory, &self.outside(directory))?;
             }
             bind(&self.outside(own), own)?;
+        }
+        if Path::new(OWN_PINS).exists() {
+            bind(Path::new(OWN_PINS), Path::new("/sys/fs/bpf"))?;
         }
         Ok(())
     }

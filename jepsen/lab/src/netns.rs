@@ -12,7 +12,7 @@ use nix::sched::{CloneFlags, setns};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use crate::files::Files;
+use crate::files::{Files, OWN_PINS};
 use crate::owner::{Owner, next_number};
 use crate::{LabError, Result, sweep};
 
@@ -68,14 +68,10 @@ impl Host {
         PathBuf::from(NAMES).join(&self.0.name)
     }
 
-    /// The arguments of `unshare` that run a command with the file system of [`mount_pins`](Self::mount_pins).
-    pub const WITH_OWN_PINS: [&str; 5] =
-        ["--mount", "sh", "-c", "mount --bind /run/bpf /sys/fs/bpf && exec \"$@\"", "sh"];
-
     /// Gives the host a BPF file system that outlives its programs, and ends with its `/run`. A copy of
     /// a member has its original's ids, so on a shared file system it would take its original's fence.
     pub fn mount_pins(&self) -> Result<()> {
-        let path = self.file("/run/bpf").display().to_string();
+        let path = self.file(OWN_PINS).display().to_string();
         run("mount", &["--mkdir", "-t", "bpf", "bpf", &path]).map(drop)
     }
 

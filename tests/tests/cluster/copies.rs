@@ -148,7 +148,7 @@ fn a_clone_that_is_connected_after_its_start_exits_and_names_its_original() -> R
     host.ip(&format!("address add {}/32 dev eth0", holder.port.v4.expect("an address")))?;
     copy(&cluster, &holder.data_dir, &scratch.join("clone"))?;
     host.mount_pins()?;
-    let program = Program::new("clone", "unshare").args(Host::WITH_OWN_PINS).arg(find_binary()?);
+    let program = Program::new("clone", find_binary()?);
     let clone = program.args(["run", "--data-dir"]).arg(scratch.join("clone")).start(&host)?;
     clone.wait_for_line("1 of 3 voters", SOON)?;
     let observer = cluster.lan.observe(&cluster.client, &[vip])?;

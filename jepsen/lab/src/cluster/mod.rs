@@ -67,6 +67,8 @@ pub struct Plan {
     pub disk: Option<(Make, u64)>,
     /// Whether each member gets its own wall clock, which tests can shift.
     pub wall_clocks: bool,
+    /// Whether each member gets its own BPF file system, so that `close --all` sees only its fence.
+    pub own_pins: bool,
     /// A second port that every member listens on, as its spare address.
     pub spare_port: Option<u16>,
 }
@@ -94,6 +96,7 @@ impl Plan {
             logs_grants: false,
             disk: None,
             wall_clocks: false,
+            own_pins: false,
             spare_port: None,
         }
     }
@@ -144,6 +147,7 @@ pub struct Cluster {
     logs: Option<PathBuf>,
     disk: Option<(Make, u64)>,
     wall_clocks: bool,
+    own_pins: bool,
     spare_port: Option<u16>,
     /// The output of every daemon that was started, if `Plan::logs_grants` is set.
     outputs: Option<Vec<Capture>>,
@@ -171,6 +175,7 @@ impl Cluster {
             logs: plan.logs.clone(),
             disk: plan.disk,
             wall_clocks: plan.wall_clocks,
+            own_pins: plan.own_pins,
             spare_port: plan.spare_port,
             outputs: plan.logs_grants.then(Vec::new),
             flows: None,
@@ -205,6 +210,9 @@ impl Cluster {
     fn add_host(&mut self, name: &str, role: &str) -> Result<usize> {
         let index = self.nodes.len();
         let host = Host::new(name)?;
+        if self.own_pins {
+            host.mount_pins()?;
+        }
         let nth =
             u16::try_from(index + 1).map_err(|_| LabError::Argument("too many members".into()))?;
         let port = self.lan.attach(&host, self.interface, nth)?;

@@ -89,6 +89,7 @@ impl Cluster {
             logs: pair.logs.clone(),
             disk: None,
             wall_clocks: false,
+            own_pins: false,
             spare_port: None,
             outputs: None,
             flows: None,

@@ -1,7 +1,6 @@
 //! A second cluster on spare hosts, made from production's data: a test cluster, or a recovery drill.
 //! It is set up out of reach of all other hosts, and then connected.
 
-use std::iter::once;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
@@ -68,7 +67,7 @@ impl SecondCluster {
         world.wait_for_a_change()?;
         let first = listen(0, world);
         let recover = this.arguments(0, &["recover", "--listen", &first], world);
-        let argv: Vec<&str> = once("unshare").chain(recover.iter().map(String::as_str)).collect();
+        let argv: Vec<&str> = recover.iter().map(String::as_str).collect();
         answering_prompt(&world.spares[0].0, &argv)?;
         this.start(0, world)?;
         for nth in 1..world.site.members {
@@ -141,10 +140,10 @@ impl SecondCluster {
         self.directory.join(nth.to_string())
     }
 
-    /// The arguments of `unshare` that run a command on a spare host.
+    /// The program and the arguments of a command on a spare host.
     fn arguments(&self, nth: usize, words: &[&str], world: &World) -> Vec<String> {
         let paths = [&world.binary, &self.data_dir(nth)].map(|path| path.display().to_string());
-        let all = [&Host::WITH_OWN_PINS[..], &[&paths[0], "--data-dir", &paths[1]], words].concat();
+        let all = [&[paths[0].as_str(), "--data-dir", &paths[1]][..], words].concat();
         all.into_iter().map(str::to_owned).collect()
     }
 
@@ -157,7 +156,7 @@ impl SecondCluster {
     ) -> Result<String, LabError> {
         let arguments = self.arguments(nth, words, world);
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-        world.spares[nth].0.feed("unshare", &arguments, input)
+        world.spares[nth].0.feed(arguments[0], &arguments[1..], input)
     }
 
     /// Repeats a command on the first host, whose cluster may not have a leader yet.
@@ -168,8 +167,8 @@ impl SecondCluster {
 
     fn start(&mut self, nth: usize, world: &World) -> Done {
         let host = &world.spares[nth].0;
-        let program =
-            Program::new(host.label(), "unshare").args(self.arguments(nth, &["run"], world));
+        let arguments = self.arguments(nth, &["run"], world);
+        let program = Program::new(host.label(), &arguments[0]).args(&arguments[1..]);
         let log = world.logs.join(format!("{}.log", host.label()));
         self.daemons.push(program.log_to(log).start(host)?);
         Ok(())
