@@ -197,10 +197,15 @@ const AUTH_HMAC: &[Row] =
 
 const VIRTUAL_ADDRESS: &[Row] = &[
     ("brd dev label scope", Supported, "as in `ip address add`"),
+    (
+        "noprefixroute",
+        Supported,
+        "the VIP becomes a /32 or /128, which adds no route to its network",
+    ),
     ("use_vmac", NotYet, "the VIP has the MAC address of the holder's interface"),
     ("peer", NotYet, "Leasehold adds the VIP without a peer address"),
     (
-        "home -nodad mngtmpaddr noprefixroute autojoin",
+        "home -nodad mngtmpaddr autojoin",
         NotYet,
         "Leasehold ignores this flag, and always adds IPv6 VIPs without duplicate address \
          detection",

@@ -78,7 +78,7 @@ fn address(lower: &mut Lower<'_>, line: &Statement) -> Option<At<Vip>> {
         return None;
     }
     let mut vip = read_address(lower, &line.keyword)?;
-    let mut words = line.arguments.iter();
+    let (mut words, mut prefix) = (line.arguments.iter(), vip.prefix);
     while let Some(word) = words.next() {
         match word.text.as_str() {
             "dev" => vip.dev = argument(lower, word, words.next()),
@@ -93,6 +93,8 @@ fn address(lower: &mut Lower<'_>, line: &Statement) -> Option<At<Vip>> {
             "label" => vip.label = argument(lower, word, words.next()),
             "brd" | "broadcast" => vip.broadcast = broadcast(lower, word, words.next(), &vip),
             "scope" => vip.scope = scope(lower, word, words.next()),
+            // A later `brd +` still needs the written prefix.
+            "noprefixroute" => prefix = if vip.address.is_ipv4() { 32 } else { 128 },
             option if looks_like_address(option) => {
                 let message = format!("{option} is a second address on the same line");
                 lower.report.error(word.at, message, "write one address per line");
@@ -105,7 +107,7 @@ fn address(lower: &mut Lower<'_>, line: &Statement) -> Option<At<Vip>> {
             }
         }
     }
-    Some(At { value: vip, at: line.keyword.at })
+    Some(At { value: Vip { prefix, ..vip }, at: line.keyword.at })
 }
 
 fn looks_like_address(text: &str) -> bool {
