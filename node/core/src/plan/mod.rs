@@ -4,6 +4,7 @@
 //! overlooked. A [`Transition`] runs [`placement`](crate::placement) on the new configuration, with
 //! the reports that the directors are predicted to send. A preflight adds their [`Findings`].
 
+mod added_vips;
 mod compare;
 mod interfaces;
 mod moves;
@@ -20,6 +21,7 @@ mod tests;
 
 use serde::{Deserialize, Serialize};
 
+pub use added_vips::{AddedVips, added_vips};
 pub use compare::changes;
 pub use interfaces::missing_interfaces;
 pub use moves::ClusterView;

@@ -33,6 +33,8 @@ pub struct Findings {
     pub client_checks: BTreeMap<String, Option<String>>,
     /// The added cloud addresses that are in use, each with its machine, or `None` for this one.
     pub cloud_owners: BTreeMap<String, Option<String>>,
+    /// The added VIPs for which other machines answer, each with their MAC addresses.
+    pub answered_vips: BTreeMap<IpAddr, BTreeSet<String>>,
     pub warnings: BTreeSet<String>,
 }
 
@@ -93,6 +95,7 @@ impl Transition<'_> {
         }
         judgement.outages.extend(served.keys().filter_map(|name| failed_client_check(all, name)));
         judgement.outages.extend(taken_from_strangers(all));
+        judgement.outages.extend(taken_from_neighbours(all));
         judgement
     }
 
@@ -236,6 +239,21 @@ fn taken_from_strangers(all: &AllFindings) -> BTreeSet<String> {
         Some(format!("{address} would be taken from {owner}, which is not known to be a director"))
     };
     owners().filter_map(line).collect()
+}
+
+fn taken_from_neighbours(all: &AllFindings) -> Vec<String> {
+    let mut owners: BTreeMap<IpAddr, BTreeSet<&str>> = BTreeMap::new();
+    for (vip, macs) in all.values().flat_map(|found| &found.answered_vips) {
+        owners.entry(*vip).or_default().extend(macs.iter().map(String::as_str));
+    }
+    let line = |(vip, macs): (IpAddr, BTreeSet<&str>)| {
+        format!(
+            "the new VIP {vip} would be taken from {}, which answers for it (if that is \
+             keepalived, use `leasehold migrate`)",
+            Vec::from_iter(macs).join(" and ")
+        )
+    };
+    owners.into_iter().map(line).collect()
 }
 
 fn failed_client_check(all: &AllFindings, instance: &str) -> Option<String> {

@@ -42,11 +42,12 @@ pub(crate) async fn run(current: Current, after: &Config) -> anyhow::Result<Find
     tracking::preflight::read_files(before, after, &name, &mut tracked).await;
     let numbers = Arc::new(tracked.files.clone());
     let mut found = Findings { report, ..Findings::default() };
-    let (tracked, pools, unprogrammable, network, clouds, client_checks) = tokio::join!(
+    let (tracked, pools, unprogrammable, network, added, clouds, client_checks) = tokio::join!(
         tracking::preflight::probe(before, after, &name, tracked, &sources),
         health::preflight::probe(&state, after, &health, &numbers, &sources),
         services::preflight::probe(before, after),
         connectivity::preflight::probe(before, after, &name, &addresses, &links, &pace, &mut found),
+        connectivity::added_vips::probe(&state, after, &name, &links, &pace),
         cloud::preflight::probe(before, after, &name, &sources),
         client_probes::preflight(
             before,
@@ -55,6 +56,9 @@ pub(crate) async fn run(current: Current, after: &Config) -> anyhow::Result<Find
         ),
     );
     network?;
+    let added = added?;
+    found.answered_vips = added.answered;
+    found.warnings.extend(added.warnings);
     found.client_checks = client_checks;
     (found.pools_down_before, found.pools_down) = (pools.down_before, pools.down);
     found.warnings.extend(pools.warnings);

@@ -7,6 +7,7 @@
 //! whose hellos it receives. The same frames reveal other clusters, and the links that can
 //! carry renewals.
 
+pub(crate) mod added_vips;
 mod client_routes;
 mod other_clusters;
 pub(crate) mod preflight;

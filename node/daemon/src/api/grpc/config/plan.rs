@@ -60,6 +60,12 @@ impl ControlService {
             true => self.try_on_directors(&before, &after.config).await?,
             false => Default::default(),
         };
+        // If another change has added the same VIP meanwhile, the answer was its holder's.
+        if self.state().revision != before.revision
+            && findings.values().any(|found| !found.answered_vips.is_empty())
+        {
+            return Ok(None);
+        }
         let revision = before.revision.0;
         let states = self.states(before, Arc::new(after));
         // Retry if the leader changed meanwhile, because a change of leader discards the reports.

@@ -1,0 +1,138 @@
+//! Asks the links whether other machines answer for the VIPs that an uncommitted configuration adds.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use futures::future::try_join_all;
+use leasehold_dataplane::frame::Mac;
+use leasehold_dataplane::links::Link;
+use leasehold_dataplane::pace::{Pace, Purpose};
+use leasehold_dataplane::probe::{Answers, Pacing, who_answers};
+use leasehold_model::Config;
+use leasehold_node_core::plan::{AddedVips, added_vips};
+use leasehold_node_core::timers::PREFLIGHT_CHECK_WITHIN;
+use leasehold_raft::state::State;
+
+/// Each address is probed this often, since a frame may be lost.
+const ROUNDS: usize = 2;
+const REPLY_TIMEOUT: Duration = Duration::from_millis(200);
+/// A proxy may delay its replies; Linux does so by up to 0.8 s.
+const PROXY_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// With a pace, only the VIPs that fit into a round of this length are probed.
+const ROUND_TIME: Duration = Duration::from_secs(2);
+
+const NO_TIME: &str = "garp_interval_us or gna_interval_us left no time";
+
+#[derive(Default)]
+pub(crate) struct Results {
+    /// The VIPs that are in use, each with the MAC addresses that answer for it.
+    pub(crate) answered: BTreeMap<IpAddr, BTreeSet<String>>,
+    pub(crate) warnings: Vec<String>,
+}
+
+pub(crate) async fn probe(
+    state: &State,
+    after: &Config,
+    name: &str,
+    links: &BTreeMap<String, Link>,
+    pace: &Pace,
+) -> anyhow::Result<Results> {
+    let mut results = Results::default();
+    if state.config.instances == after.instances {
+        return Ok(results);
+    }
+    let retiring = state.retiring.iter().map(|entry| entry.vip.address).collect();
+    let mut added = added_vips(&state.config, after, name, &retiring);
+    added.retain(|name, _| links.get(name).is_some_and(|link| link.up && link.carries_hellos()));
+    let slower = slower_pace(&state.config, after, name, links);
+    let pace = slower.as_ref().unwrap_or(pace);
+    // This machine's other interfaces on the same link may answer too.
+    let own: Arc<[Mac]> = links.values().filter_map(|link| link.mac).collect();
+    let until = Instant::now() + PREFLIGHT_CHECK_WITHIN;
+    let mut probes = Vec::new();
+    for (interface, vips) in added {
+        let mut asked = vips.addresses();
+        let fitting = pace.frames_within(ROUND_TIME, asked.iter().copied());
+        if let Some(first) = asked.split_off(fitting).first() {
+            results.warnings.push(untried(&format!("on {interface} from {first} on"), NO_TIME));
+        }
+        let prober = Prober { interface, pace: pace.clone(), own: own.clone(), until };
+        probes.push(tokio::task::spawn_blocking(move || {
+            (prober.owners(&vips, &asked), prober.interface)
+        }));
+    }
+    for (owners, interface) in try_join_all(probes).await? {
+        let owners = owners.unwrap_or_else(|why| {
+            results.warnings.push(untried(&format!("on {interface}"), &why.to_string()));
+            Answers::new()
+        });
+        for (vip, macs) in owners {
+            results.answered.entry(vip).or_default().extend(macs.iter().map(ToString::to_string));
+        }
+    }
+    Ok(results)
+}
+
+fn untried(which: &str, why: &str) -> String {
+    format!(
+        "could not ask whether the new VIPs {which} are in use: {why}; check `leasehold status` \
+         after the change"
+    )
+}
+
+/// The pace of `after`, if it is slower. A switch's limit holds before the change is committed.
+fn slower_pace(
+    before: &Config,
+    after: &Config,
+    name: &str,
+    links: &BTreeMap<String, Link>,
+) -> Option<Pace> {
+    let (old, new) = (&before.global, &after.global);
+    (new.garp_interval_us > old.garp_interval_us || new.gna_interval_us > old.gna_interval_us).then(
+        || {
+            let config = Arc::new(after.clone());
+            let pace = Pace::new(name, move || config.clone());
+            pace.handle_links(links);
+            pace
+        },
+    )
+}
+
+/// Probes one interface. Its calls block.
+struct Prober {
+    interface: String,
+    pace: Pace,
+    own: Arc<[Mac]>,
+    until: Instant,
+}
+
+impl Prober {
+    fn owners(&self, vips: &AddedVips, asked: &[IpAddr]) -> anyhow::Result<Answers> {
+        let answered = self.ask(asked, REPLY_TIMEOUT)?;
+        let probed = self.ask(&vips.proxy_probes(&answered), PROXY_REPLY_TIMEOUT)?;
+        Ok(vips.without_proxies(answered, &probed))
+    }
+
+    /// `last_timeout` is the wait after the last round.
+    fn ask(&self, addresses: &[IpAddr], last_timeout: Duration) -> anyhow::Result<Answers> {
+        let mut all = Answers::new();
+        if addresses.is_empty() {
+            return Ok(all);
+        }
+        let is_cancelled = &|| Instant::now() > self.until;
+        let pacing = Pacing { pace: &self.pace, purpose: Purpose::PreflightProbe, is_cancelled };
+        for round in 1..=ROUNDS {
+            let timeout = if round == ROUNDS { last_timeout } else { REPLY_TIMEOUT };
+            let answers = who_answers(&self.interface, addresses, timeout, pacing)?;
+            for (address, macs) in answers.context(NO_TIME)? {
+                for mac in macs.into_iter().filter(|mac| !self.own.contains(mac)) {
+                    all.entry(address).or_default().insert(mac);
+                }
+            }
+        }
+        Ok(all)
+    }
+}
