@@ -6,19 +6,23 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use leasehold_dataplane_core::plan::{AddressOp, Binding, Bound, scope_number};
+use leasehold_dataplane_core::plan::{
+    AddressOp, Binding, Bound, PrefixRoutes, prefix_network, scope_number,
+};
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_REPLACE};
 use netlink_packet_route::address::{
     AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, AddressScope, CacheInfo,
 };
+use netlink_packet_route::link::LinkMessage;
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 use rtnetlink::Handle;
 
 use crate::netlink::{connect, dump};
 use crate::netlink_batch::{BATCH_MAX, BatchSocket};
+use crate::prefix_route::{self, PrefixRoute};
 use crate::{DataplaneError, links};
 
 /// Renewals have sequence numbers that differ from this only in the lowest byte. The kernel's IPv4
@@ -35,8 +39,25 @@ const OURS_AT_MOST_S: u32 = 60;
 pub struct Addresses {
     handle: Handle,
     changes: Arc<BatchSocket>,
-    /// The index of each interface when the links were last listed.
-    indices: Arc<Mutex<BTreeMap<String, u32>>>,
+    /// The interfaces when they were last listed.
+    interfaces: Arc<Mutex<BTreeMap<String, Interface>>>,
+    prefix_routes: Arc<Mutex<PrefixRoutes>>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Interface {
+    index: u32,
+    /// The table for [`PrefixRoutes`]. `None` without neighbours: no router advertises there, and a
+    /// routing daemon may ignore an address with `noprefixroute`.
+    prefix_table: Option<u32>,
+}
+
+impl Interface {
+    fn of(message: &LinkMessage) -> Option<(String, Self)> {
+        let (name, link) = links::link(message)?;
+        let prefix_table = link.has_neighbours.then(|| prefix_route::table_of(message));
+        Some((name, Self { index: link.index, prefix_table }))
+    }
 }
 
 impl Addresses {
@@ -49,7 +70,12 @@ impl Addresses {
     /// If called outside a tokio runtime.
     pub fn open() -> Result<Self, DataplaneError> {
         let changes = BatchSocket::open().map_err(DataplaneError::Netlink)?;
-        Ok(Self { handle: connect(false)?, changes: Arc::new(changes), indices: Arc::default() })
+        Ok(Self {
+            handle: connect(false)?,
+            changes: Arc::new(changes),
+            interfaces: Arc::default(),
+            prefix_routes: Arc::default(),
+        })
     }
 
     /// The netlink connection, for callers that query interfaces.
@@ -75,7 +101,9 @@ impl Addresses {
             let name = names.entry(index).or_insert_with(|| self.changes.name_of(index));
             bound(message, name.clone()?)
         });
-        Ok(named.collect())
+        let actual: Vec<Bound> = named.collect();
+        self.prefix_routes().handle_addresses(&actual);
+        Ok(actual)
     }
 
     /// Applies `ops`, many at a time: first all unbinds, then all binds.
@@ -109,15 +137,44 @@ impl Addresses {
     }
 
     /// Asking the kernel for a missing name would make it try to load a module of that name.
-    async fn index_of(&self, interface: &str) -> Result<Option<u32>, DataplaneError> {
-        let indices = || self.indices.lock().unwrap_or_else(PoisonError::into_inner);
-        let known = indices().get(interface).copied();
-        if known.and_then(|index| self.changes.name_of(index)).is_none_or(|name| name != interface)
-        {
-            let links = links::list(&self.handle).await?;
-            *indices() = links.into_iter().map(|(name, link)| (name, link.index)).collect();
+    async fn interface(&self, name: &str) -> Result<Option<Interface>, DataplaneError> {
+        let all = || self.interfaces.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = all().get(name).copied();
+        if known.and_then(|known| self.changes.name_of(known.index)).is_none_or(|now| now != name) {
+            let links = links::read(&self.handle).await?;
+            *all() = links.iter().filter_map(Interface::of).collect();
         }
-        Ok(indices().get(interface).copied())
+        Ok(all().get(name).copied())
+    }
+
+    fn prefix_routes(&self) -> MutexGuard<'_, PrefixRoutes> {
+        self.prefix_routes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds, renews and removes the routes that accompany a batch of addresses.
+    fn send_prefix_routes(
+        &self,
+        batch: &[(&AddressOp, Interface)],
+        valid_for: Option<Duration>,
+    ) -> Result<(), DataplaneError> {
+        let change_of = |(nth, (op, interface)): (usize, &(&AddressOp, Interface))| {
+            let table = interface.prefix_table?;
+            let (network, change) = self.prefix_routes().handle_op(op)?;
+            Some((PrefixRoute { network, interface: interface.index, table }, (change, nth)))
+        };
+        // The last change of each route counts.
+        let mut changes = BTreeMap::new();
+        changes.extend(batch.iter().enumerate().filter_map(change_of));
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let lifetime = valid_for.map(lifetime_s);
+        let messages = changes.iter().map(|(route, (change, _))| route.request(*change, lifetime));
+        let mut refused = self.changes.send(messages, 0).unwrap_or_else(|error| vec![(0, error)]);
+        refused.retain(|(_, error)| !prefix_route::is_harmless(error));
+        refused.into_iter().try_for_each(|(position, error)| {
+            changes.values().nth(position).map_or(Ok(()), |(_, nth)| judge(batch[*nth].0, error))
+        })
     }
 
     async fn send(
@@ -126,15 +183,15 @@ impl Addresses {
         valid_for: Option<Duration>,
         sequence: u32,
     ) -> Result<(), DataplaneError> {
-        let (mut indices, mut requests, mut outcome) = (BTreeMap::new(), Vec::new(), Ok(()));
+        let (mut interfaces, mut requests, mut outcome) = (BTreeMap::new(), Vec::new(), Ok(()));
         for op in ops {
             let (AddressOp::Bind(Binding { interface, .. })
             | AddressOp::Unbind(Bound { interface, .. })) = op;
-            if !indices.contains_key(interface) {
-                indices.insert(interface, self.index_of(interface).await?);
+            if !interfaces.contains_key(interface) {
+                interfaces.insert(interface, self.interface(interface).await?);
             }
-            match (indices[interface], op) {
-                (Some(index), _) => requests.push((op, index)),
+            match (interfaces[interface], op) {
+                (Some(found), _) => requests.push((op, found)),
                 // If the interface is gone, so are its addresses.
                 (None, AddressOp::Unbind(_)) => {}
                 (None, AddressOp::Bind(_)) => {
@@ -144,20 +201,25 @@ impl Addresses {
             }
         }
         for batch in requests.chunks(BATCH_MAX) {
-            let messages = batch.iter().map(|(op, index)| request(op, *index, valid_for));
+            let messages = batch.iter().map(|(op, interface)| request(op, *interface, valid_for));
             let refused = self.changes.send(messages, sequence);
             for (position, error) in refused.unwrap_or_else(|error| vec![(0, error)]) {
                 outcome =
                     outcome.and(batch.get(position).map_or(Ok(()), |(op, _)| judge(op, error)));
             }
+            outcome = outcome.and(self.send_prefix_routes(batch, valid_for));
             tokio::task::coop::consume_budget().await;
         }
         outcome
     }
 }
 
-/// The request for `op` on the interface `index`, and the request's flags.
-fn request(op: &AddressOp, index: u32, valid_for: Option<Duration>) -> (RouteNetlinkMessage, u16) {
+/// The request for `op` on `interface`, and the request's flags.
+fn request(
+    op: &AddressOp,
+    interface: Interface,
+    valid_for: Option<Duration>,
+) -> (RouteNetlinkMessage, u16) {
     let (AddressOp::Bind(Binding { address, prefix, .. })
     | AddressOp::Unbind(Bound { address, prefix, .. })) = op;
     let mut message = AddressMessage::default();
@@ -165,14 +227,14 @@ fn request(op: &AddressOp, index: u32, valid_for: Option<Duration>) -> (RouteNet
         IpAddr::V4(_) => AddressFamily::Inet,
         IpAddr::V6(_) => AddressFamily::Inet6,
     };
-    (message.header.index, message.header.prefix_len) = (index, *prefix);
+    (message.header.index, message.header.prefix_len) = (interface.index, *prefix);
     // Without `IFA_ADDRESS` the kernel ignores the prefix and removes the first match.
     message.attributes =
         vec![AddressAttribute::Local(*address), AddressAttribute::Address(*address)];
     match op {
         AddressOp::Unbind(_) => (RouteNetlinkMessage::DelAddress(message), 0),
         AddressOp::Bind(binding) => {
-            fill(&mut message, binding, valid_for);
+            fill(&mut message, binding, interface, valid_for);
             (RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_REPLACE)
         }
     }
@@ -192,7 +254,18 @@ fn judge(op: &AddressOp, source: io::Error) -> Result<(), DataplaneError> {
     }
 }
 
-fn fill(message: &mut AddressMessage, binding: &Binding, valid_for: Option<Duration>) {
+fn lifetime_s(valid_for: Duration) -> u32 {
+    let whole = valid_for.as_secs() + u64::from(valid_for.subsec_nanos() > 0);
+    // A lifetime of zero would unbind the address.
+    u32::try_from(whole).unwrap_or(u32::MAX).clamp(1, OURS_AT_MOST_S)
+}
+
+fn fill(
+    message: &mut AddressMessage,
+    binding: &Binding,
+    interface: Interface,
+    valid_for: Option<Duration>,
+) {
     let attributes = &mut message.attributes;
     match binding.address {
         IpAddr::V4(_) => {
@@ -204,13 +277,13 @@ fn fill(message: &mut AddressMessage, binding: &Binding, valid_for: Option<Durat
             // Skip duplicate address detection and its one-second delay: the lease has already
             // decided who holds the address.
             message.header.flags |= AddressHeaderFlags::Nodad;
-            attributes.push(AddressAttribute::Flags(AddressFlags::Nodad));
+            let mut flags = AddressFlags::Nodad;
+            let network = prefix_network(binding.address, binding.prefix);
+            flags.set(AddressFlags::Noprefixroute, interface.prefix_table.and(network).is_some());
+            attributes.push(AddressAttribute::Flags(flags));
         }
     }
-    if let Some(valid_for) = valid_for {
-        let whole = valid_for.as_secs() + u64::from(valid_for.subsec_nanos() > 0);
-        // A lifetime of zero would unbind the address.
-        let seconds = u32::try_from(whole).unwrap_or(u32::MAX).clamp(1, OURS_AT_MOST_S);
+    if let Some(seconds) = valid_for.map(lifetime_s) {
         let mut lifetime = CacheInfo::default();
         lifetime.ifa_valid = seconds;
         // IPv6 prefers newer addresses as the source of new connections. A VIP may move at any

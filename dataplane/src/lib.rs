@@ -27,6 +27,7 @@ mod netlink;
 mod netlink_batch;
 pub mod nftables;
 pub mod pace;
+mod prefix_route;
 pub mod probe;
 pub mod realserver;
 pub mod returning;

@@ -6,8 +6,12 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use futures::StreamExt;
 use leasehold_dataplane_core::plan::{KernelRoute, KernelRule, Routing};
 use leasehold_model::{Family, Network, RouteKind};
+use netlink_packet_core::{
+    NLM_F_ACK, NLM_F_CREATE, NLM_F_EXCL, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
+};
 use netlink_packet_route::route::{
     RouteAddress, RouteAttribute, RouteFlags, RouteMessage, RouteMetric, RouteProtocol, RouteScope,
     RouteType,
@@ -104,7 +108,7 @@ impl Routes {
         Ok(refused)
     }
 
-    /// Adds these routes and rules. A conflicting route of another program is not replaced.
+    /// Adds these routes and rules. Another program's route with the same key stays, behind ours.
     ///
     /// # Errors
     /// If the interfaces cannot be listed.
@@ -112,15 +116,7 @@ impl Routes {
         let links = links::list(&self.handle).await?;
         let mut refused = Refused::new();
         for route in &some.routes {
-            let message = match route_message(route, &links) {
-                Ok(message) => message,
-                Err(error) => {
-                    refused.push(error);
-                    continue;
-                }
-            };
-            let outcome = self.handle.route().add(message).execute().await;
-            refused.extend(failed(outcome, "add the route", || format_route(route)));
+            refused.extend(self.add_in_front(route, &links).await.err());
         }
         // Add rules last, so that none points to an incomplete table.
         for rule in &some.rules {
@@ -129,6 +125,36 @@ impl Routes {
             refused.extend(failed(request.execute().await, "add the rule", || format_rule(rule)));
         }
         Ok(refused)
+    }
+
+    async fn add_in_front(
+        &self,
+        route: &KernelRoute,
+        links: &BTreeMap<String, Link>,
+    ) -> Result<(), DataplaneError> {
+        // Without `NLM_F_EXCL`, IPv4 prepends the route.
+        let flags = if route.family == Family::Inet { 0 } else { NLM_F_EXCL };
+        let mut outcome = self.create(route_message(route, links)?, flags).await;
+        if let Err(rtnetlink::Error::NetlinkError(error)) = &outcome
+            && -error.raw_code() == libc::EEXIST
+            && let Some(metric) = route.metric_in_front()
+        {
+            let in_front = KernelRoute { metric, ..route.clone() };
+            outcome = self.create(route_message(&in_front, links)?, flags).await;
+        }
+        failed(outcome, "add the route", || format_route(route)).map_or(Ok(()), Err)
+    }
+
+    async fn create(&self, route: RouteMessage, flags: u16) -> Result<(), rtnetlink::Error> {
+        let mut request = NetlinkMessage::from(RouteNetlinkMessage::NewRoute(route));
+        request.header.flags = NLM_F_REQUEST | NLM_F_ACK | NLM_F_CREATE | flags;
+        let mut answers = self.handle.clone().request(request)?;
+        while let Some(answer) = answers.next().await {
+            if let NetlinkPayload::Error(error) = answer.payload {
+                return Err(rtnetlink::Error::NetlinkError(error));
+            }
+        }
+        Ok(())
     }
 
     /// Removes all our routes and rules.
@@ -236,6 +262,14 @@ fn route(
             found.to = address(to).map(|address| Network { address, prefix });
         } else if let RouteAttribute::Gateway(via) = attribute {
             found.via = address(via);
+        } else if let RouteAttribute::MultiPath(hops) = attribute
+            && family == Family::Inet6
+        {
+            // Another program has appended its route to ours. A removal without our gateway would
+            // remove both.
+            let ours = hops.first()?;
+            found.via = gateway(&ours.attributes);
+            found.dev = names.get(&ours.interface_index).cloned();
         } else if let RouteAttribute::PrefSource(src) = attribute {
             found.src = address(src);
         } else if let RouteAttribute::Oif(index) = attribute {
@@ -255,7 +289,13 @@ fn route(
     Some(found)
 }
 
-pub(crate) fn address(attribute: &RouteAddress) -> Option<IpAddr> {
+pub(crate) fn gateway(attributes: &[RouteAttribute]) -> Option<IpAddr> {
+    attributes.iter().find_map(|attribute| {
+        if let RouteAttribute::Gateway(via) = attribute { address(via) } else { None }
+    })
+}
+
+fn address(attribute: &RouteAddress) -> Option<IpAddr> {
     if let RouteAddress::Inet(v4) = attribute {
         Some((*v4).into())
     } else if let RouteAddress::Inet6(v6) = attribute {

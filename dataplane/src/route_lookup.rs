@@ -14,7 +14,7 @@ use rtnetlink::Handle;
 
 use crate::DataplaneError;
 use crate::netlink::dump;
-use crate::route::{PROTOCOL, address, number};
+use crate::route::{PROTOCOL, gateway, number};
 
 /// The route that a packet to `to` would take. `None` if `to` is unreachable. `from` must be an
 /// address of this machine.
@@ -35,9 +35,7 @@ pub async fn look_up(
 
 /// The gateway that a packet to `to` would be sent to, if its route has exactly one.
 pub async fn gateway_to(handle: &Handle, to: IpAddr) -> Option<IpAddr> {
-    route_to(handle, None, to).await.ok()??.attributes.iter().find_map(|attribute| {
-        if let RouteAttribute::Gateway(via) = attribute { address(via) } else { None }
-    })
+    gateway(&route_to(handle, None, to).await.ok()??.attributes)
 }
 
 /// Where a packet leaves this machine.

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use leasehold_dataplane_core::plan::{SourceChoice, SourceTable};
-use leasehold_model::Source;
+use leasehold_model::{Family, Source};
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::IpBindAddressNoPort;
 use socket2::{Domain, Protocol, Socket, Type};
@@ -19,8 +19,8 @@ use crate::control_traffic;
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
     table: watch::Sender<Arc<SourceTable>>,
-    /// Kept between route lookups, because a new socket costs more than the lookup.
-    lookup_socket: Arc<Mutex<Option<Socket>>>,
+    /// For IPv4 and IPv6. They are kept, because a new socket costs more than a route lookup.
+    lookup_sockets: Arc<[Mutex<Option<Socket>>; 2]>,
 }
 
 impl Sources {
@@ -79,20 +79,22 @@ impl Sources {
 
     fn choose(&self, source: &Source, to: SocketAddr) -> SourceChoice {
         let table = self.table.borrow().clone();
-        if to.is_ipv6() || !table.has_vips() {
+        if !table.has_vips(Family::of(to.ip())) {
             return SourceChoice::Kernel;
         }
         // If there is no route, leave it to the actual connect call to report the error.
         self.picked(source, to).map_or(SourceChoice::Kernel, |picked| table.choose(picked, to.ip()))
     }
 
-    /// The source address that the kernel picks for the IPv4 address `to`.
+    /// The source address that the kernel picks for `to`.
     fn picked(&self, source: &Source, to: SocketAddr) -> Option<IpAddr> {
         let open = || routed(source, to, Type::DGRAM, None).ok();
-        if source.fwmark.is_some() || source.bind_if.is_some() {
+        let has_zone = matches!(to, SocketAddr::V6(to) if to.scope_id() != 0);
+        if source.fwmark.is_some() || source.bind_if.is_some() || has_zone {
             return look_up_source(&open()?, to);
         }
-        let kept = || self.lookup_socket.lock().unwrap_or_else(PoisonError::into_inner);
+        let slot = &self.lookup_sockets[usize::from(to.is_ipv6())];
+        let kept = || slot.lock().unwrap_or_else(PoisonError::into_inner);
         let socket = kept().take().or_else(open)?;
         let picked = look_up_source(&socket, to);
         // Disconnecting frees the port, and makes the kernel pick an address anew.

@@ -120,16 +120,36 @@ fn other_programs_routes_and_rules_are_not_replaced() {
         let desired = desired_routing(some, rules()[..1].to_vec());
         let refused = routes.add(&desired).await.unwrap();
         let messages: Vec<String> = refused.iter().map(ToString::to_string).collect();
-        // Our rule is added alongside an identical foreign rule, so only the routes fail.
-        assert_eq!(messages.len(), 3, "{messages:?}");
-        assert!(
-            messages[0].starts_with("cannot add the route 10.1.0.0/16 dev eth0 "),
-            "{messages:?}"
-        );
-        assert!(messages[2].contains("there is no interface none0"), "{messages:?}");
+        assert_eq!(messages.len(), 1, "{messages:?}");
+        assert!(messages[0].contains("there is no interface none0"), "{messages:?}");
+        for family in ["-4", "-6"] {
+            let table = run("ip", &format!("-n {director} {family} route show table 1000"));
+            let ours: Vec<bool> = table.lines().map(|line| line.contains("proto 76")).collect();
+            assert_eq!(ours, [true, false], "{table}");
+        }
         // Removing our routes leaves the conflicting foreign routes in place.
         let refused = routes.remove(&desired).await.unwrap();
         assert!(refused.is_empty(), "{refused:?}");
+        assert_eq!(shown(&director), before);
+    });
+}
+
+#[test]
+fn an_ipv6_route_with_a_taken_metric_goes_in_front_and_leaves_alone() {
+    let bed = Bed::new();
+    let director = bed.director.clone();
+    bed::block_in_ns(&bed.director, || async move {
+        ip(&format!("-n {director} route add fd01::/32 via fd77::fd metric 100"));
+        let (before, routes) = (shown(&director), Routes::open().unwrap());
+        let route = Route { via: "fd77::fe".parse().ok(), metric: Some(100), ..to("fd01::/32") };
+        let desired = desired_routing(vec![route], Vec::new());
+        assert!(routes.add(&desired).await.unwrap().is_empty());
+        assert!(shown(&director).contains("via fd77::fe dev eth0 proto 76 metric 99"));
+        assert_eq!(ops(&routes, &desired).await, RoutingOps::default());
+        // The kernel merges this route with ours. Its deletion fails if it has gone with ours.
+        ip(&format!("-n {director} route append fd01::/32 via fd77::fc metric 99"));
+        routes.clear().await.unwrap();
+        ip(&format!("-n {director} route del fd01::/32 via fd77::fc metric 99"));
         assert_eq!(shown(&director), before);
     });
 }

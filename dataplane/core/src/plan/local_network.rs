@@ -30,10 +30,13 @@ pub struct LocalNetwork {
 
 impl LocalNetwork {
     /// Whether the network's subnet route is missing. `lookup` is the route to `neighbour`. A
-    /// default route does not count, because it leads away from the link.
+    /// default route does not count, because it leads away from the link. Unless the subnet route
+    /// `is_restored`, a route of ours is a virtual route, which does its job.
     #[must_use]
-    pub fn is_route_missing(&self, lookup: Option<RouteLookup>) -> bool {
-        lookup.is_none_or(|lookup| lookup.ours || lookup.prefix < self.network.prefix)
+    pub fn is_route_missing(&self, lookup: Option<RouteLookup>, is_restored: bool) -> bool {
+        lookup.is_none_or(|lookup| {
+            (lookup.ours && is_restored) || lookup.prefix < self.network.prefix
+        })
     }
 
     /// The subnet route as the kernel would create it, except for the metric.
@@ -157,9 +160,11 @@ mod tests {
         let actual = [bound("192.0.2.1", 24, "eth0")];
         let network = local_networks(&[vip("192.0.2.100", 24)], &actual).remove(0);
         let lost = |prefix, ours| {
-            network.is_route_missing(Some(RouteLookup { prefix, interface: Some(2), ours }))
+            network.is_route_missing(Some(RouteLookup { prefix, interface: Some(2), ours }), true)
         };
-        assert!(network.is_route_missing(None) && lost(0, false) && lost(24, true));
+        assert!(network.is_route_missing(None, false) && lost(0, false) && lost(24, true));
         assert!(!lost(24, false));
+        let virtual_route = RouteLookup { prefix: 24, interface: Some(2), ours: true };
+        assert!(!network.is_route_missing(Some(virtual_route), false));
     }
 }

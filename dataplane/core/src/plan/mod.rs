@@ -7,6 +7,7 @@ mod address;
 mod announce;
 mod local_network;
 mod macvlan;
+mod prefix_route;
 mod route;
 mod route_lookup;
 mod source;
@@ -20,8 +21,9 @@ pub use address::{
 pub use announce::{Announced, Announcements};
 pub use local_network::{LocalNetwork, local_networks};
 pub use macvlan::Macvlan;
+pub use prefix_route::{PrefixRouteOp, PrefixRoutes, prefix_network};
 pub use route::{KernelRoute, KernelRule, Routing, RoutingOps, routing_diff};
 pub use route_lookup::{
-    ClientRoutes, RouteLookup, RoutingProblem, neighbour_address, remote_address,
+    ClientRoutes, HostRoutes, RouteLookup, RoutingProblem, neighbour_address, remote_address,
 };
 pub use source::{SourceChoice, SourceTable};

@@ -12,8 +12,9 @@ use super::scope_number;
 
 /// The main table, used if a route names no table (`RT_TABLE_MAIN`).
 pub(super) const MAIN: u32 = 254;
-/// The kernel's default metric for IPv6 routes (`IP6_RT_PRIO_USER`).
-const METRIC_V6: u32 = 1024;
+/// The metric of an IPv6 route that names none. It is just below the kernel's default, so the route
+/// is also in front of those that the host adds later.
+const METRIC_V6: u32 = 1023;
 
 /// A set of routes and rules, either desired or actual.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -117,16 +118,24 @@ impl KernelRoute {
         }
     }
 
-    /// The route's key: the kernel holds one route per key.
+    /// The route's key: a director sets one route per key.
     #[must_use]
     pub fn key(&self) -> (Family, Option<Network>, u32, u32) {
         (self.family, self.to, self.table, self.metric)
     }
 
+    /// The metric that puts this route in front of another with the same key, if that takes a
+    /// different metric. IPv6 would append the route, or merge the two into a multipath route.
+    #[must_use]
+    pub fn metric_in_front(&self) -> Option<u32> {
+        (self.family == Family::Inet6 && self.metric > 1).then(|| self.metric - 1)
+    }
+
     /// Whether `actual` matches this route in every attribute.
     fn is(&self, actual: &Self) -> bool {
         let dev = self.dev.clone().or_else(|| actual.dev.clone());
-        Self { dev, ..self.clone() } == *actual
+        let in_front = self.metric_in_front().filter(|metric| *metric == actual.metric);
+        Self { dev, metric: in_front.unwrap_or(self.metric), ..self.clone() } == *actual
     }
 }
 

@@ -51,13 +51,34 @@ pub struct ClientRoutes {
     pub strict: bool,
 }
 
+/// The host's own routes to the clients of one network, as they were last seen.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct HostRoutes {
+    /// For `near` and `far`. `None` if a route of a lease has always been in front.
+    last_seen: [Option<Option<RouteLookup>>; 2],
+}
+
+impl HostRoutes {
+    /// The routes of another lease may vanish, and they hide the host's routes from a lookup. So
+    /// unless the VIP is held here, this replaces them with what was there before.
+    pub fn uncover(&mut self, mut routes: ClientRoutes) -> ClientRoutes {
+        for (found, seen) in
+            [&mut routes.near, &mut routes.far].into_iter().zip(&mut self.last_seen)
+        {
+            if found.is_none_or(|route| !route.ours) {
+                *seen = Some(*found);
+            } else if !routes.is_held {
+                *found = seen.unwrap_or(*found);
+            }
+        }
+        routes
+    }
+}
+
 impl ClientRoutes {
     #[must_use]
     pub fn problem(&self) -> Option<RoutingProblem> {
-        // Routes installed for a lease vanish with the lease. Ignore them unless the VIP is held
-        // here.
-        let [near, far] =
-            [self.near, self.far].map(|route| route.filter(|route| self.is_held || !route.ours));
+        let Self { near, far, .. } = *self;
         let leaves_here =
             |route: RouteLookup| route.interface.is_none_or(|index| index == self.index);
         if !self.has_own_address && !near.is_some_and(|route| self.is_held || leaves_here(route)) {
@@ -157,8 +178,12 @@ mod tests {
         assert_eq!(routes.problem(), Some(RoutingProblem::WrongInterface));
         assert_eq!(ClientRoutes { is_held: true, ..routes }.problem(), None);
         let home = ClientRoutes { has_own_address: true, ..routes };
-        assert_eq!(home.problem(), Some(RoutingProblem::NoDefault));
-        assert_eq!(ClientRoutes { is_held: true, ..home }.problem(), None);
+        for (own, problem) in [(None, Some(RoutingProblem::NoDefault)), (DEFAULT, None)] {
+            let mut host = HostRoutes::default();
+            host.uncover(ClientRoutes { far: own, ..home });
+            assert_eq!(host.uncover(ClientRoutes { is_held: true, ..home }).problem(), None);
+            assert_eq!(host.uncover(home).problem(), problem);
+        }
     }
 
     #[test]
@@ -182,9 +207,11 @@ mod tests {
         );
         let with_network = ClientRoutes { is_host_address: false, ..client_routes(None, None) };
         assert_eq!(with_network.problem(), Some(RoutingProblem::OnlyVipRoute));
+        let mut host = HostRoutes::default();
+        host.uncover(client_routes(None, None));
         let laid = Some(RouteLookup { prefix: 24, interface: Some(ETH0), ours: true });
         assert_eq!(
-            client_routes(laid, None).problem(),
+            host.uncover(client_routes(laid, None)).problem(),
             Some(RoutingProblem::NoRoute),
             "it goes with the lease"
         );

@@ -3,16 +3,16 @@
 //! The kernel picks a VIP if the VIP's prefix is longer than that of the machine's address, or if a
 //! route names the VIP as `src`. A check from a VIP fails at every real server that has the VIP
 //! itself (DR, TUN), and a connection to a peer breaks when the lease ends. IPv6 VIPs are bound as
-//! deprecated addresses, which the kernel avoids by itself.
+//! deprecated addresses, which the kernel avoids unless a route names them.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use leasehold_model::Network;
+use leasehold_model::{Family, Network};
 
 use super::Bound;
 
-/// The IPv4 VIPs that may be bound, and the machine's other addresses.
+/// The VIPs that may be bound, and the machine's other addresses.
 #[derive(Clone, Debug, Default)]
 pub struct SourceTable {
     /// Maps each VIP to its interface.
@@ -34,17 +34,15 @@ pub enum SourceChoice {
 impl SourceTable {
     #[must_use]
     pub fn new<'a>(vips: impl Iterator<Item = (IpAddr, &'a String)>, actual: &[Bound]) -> Self {
-        let vips = vips.filter(|(vip, _)| vip.is_ipv4());
+        let vips = vips.filter(|(vip, _)| is_replaceable(*vip));
         let vips: BTreeMap<_, _> = vips.map(|(vip, interface)| (vip, interface.clone())).collect();
-        let is_own = |bound: &&Bound| {
-            bound.address.is_ipv4() && bound.scope == 0 && !vips.contains_key(&bound.address)
-        };
+        let is_own = |bound: &&Bound| bound.scope == 0 && !vips.contains_key(&bound.address);
         Self { own: actual.iter().filter(is_own).cloned().collect(), vips }
     }
 
     /// Records that `vip` is about to be bound to `interface`.
     pub fn add_vip(&mut self, vip: IpAddr, interface: &str) {
-        self.vips.extend(vip.is_ipv4().then(|| (vip, interface.to_owned())));
+        self.vips.extend(is_replaceable(vip).then(|| (vip, interface.to_owned())));
     }
 
     /// Records that `vip` was unbound.
@@ -53,29 +51,43 @@ impl SourceTable {
     }
 
     #[must_use]
-    pub fn has_vips(&self) -> bool {
-        !self.vips.is_empty()
+    pub fn has_vips(&self, family: Family) -> bool {
+        // The keys are sorted by family.
+        let ends = [self.vips.first_key_value(), self.vips.last_key_value()];
+        ends.into_iter().flatten().any(|(vip, _)| Family::of(*vip) == family)
     }
 
     /// Chooses the source address for a connection to `to`. `picked` is the kernel's choice.
     ///
     /// If `picked` is a VIP, the first choice is an address in the network of `to`. The second is
-    /// an address in the VIP's network, and the third is a /32 on the VIP's interface (common in
+    /// an address in the VIP's network, and the third is a /32 or /128 on the VIP's interface (common in
     /// clouds). `to` may have no route back to any other address.
     #[must_use]
     pub fn choose(&self, picked: IpAddr, to: IpAddr) -> SourceChoice {
         let Some(interface) = self.vips.get(&picked).filter(|_| picked != to) else {
             return SourceChoice::Kernel;
         };
+        let host_prefix = if to.is_ipv4() { 32 } else { 128 };
         let rank = |bound: &&Bound| {
             let (network, here) =
                 (Network::of(bound.address, bound.prefix), bound.interface == *interface);
-            [network.contains(to), network.contains(picked), here && bound.prefix == 32, here]
+            [
+                network.contains(to),
+                network.contains(picked),
+                here && bound.prefix == host_prefix,
+                here,
+            ]
         };
+        let same_family = self.own.iter().filter(|bound| bound.address.is_ipv4() == to.is_ipv4());
         // On a tie, the first address wins.
-        match self.own.iter().rev().max_by_key(rank) {
+        match same_family.rev().max_by_key(rank) {
             Some(best) if rank(&best)[..3].contains(&true) => SourceChoice::Own(best.address),
             best => SourceChoice::OnlyVip { elsewhere: best.map(|bound| bound.address) },
         }
     }
+}
+
+/// The kernel picks a link-local IPv6 VIP only where no global address could take its place.
+fn is_replaceable(vip: IpAddr) -> bool {
+    !matches!(vip, IpAddr::V6(vip) if vip.is_unicast_link_local())
 }

@@ -154,6 +154,31 @@ fn a_connection_starts_from_the_hosts_address_that_fits_best() {
 }
 
 #[test]
+fn a_source_is_replaced_within_its_family() {
+    let (vip, v4, v6) = (binding("fd00::100", "eth0"), own("10.0.0.11"), own("fd00::11"));
+    let choose = |actual: &[Bound]| {
+        let table = SourceTable::new([(vip.address, &vip.interface)].into_iter(), actual);
+        table.choose(vip.address, "fd00::21".parse().unwrap())
+    };
+    assert_eq!(choose(&[v4.clone(), v6.clone()]), SourceChoice::Own(v6.address));
+    assert_eq!(choose(&[v4]), SourceChoice::OnlyVip { elsewhere: None });
+}
+
+#[test]
+fn only_a_network_that_the_host_lacks_gets_a_route_until_its_last_vip_leaves() {
+    let mut routes = PrefixRoutes::default();
+    routes.handle_addresses(&[own("fd00::11")]);
+    let mut handle = |op: AddressOp| routes.handle_op(&op).map(|(_, change)| change);
+    for address in ["fd00::100", "fe80::100", "10.0.0.100"] {
+        assert_eq!(handle(AddressOp::Bind(binding(address, "eth0"))), None, "{address}");
+    }
+    let vips = ["fd00::101", "fd00::102"].map(|address| binding(address, "eth1"));
+    assert_eq!(vips.clone().map(|vip| handle(AddressOp::Bind(vip))), [Some(PrefixRouteOp::Add); 2]);
+    let unbound = vips.map(|vip| handle(AddressOp::Unbind(bound(&vip))));
+    assert_eq!(unbound, [None, Some(PrefixRouteOp::Remove)]);
+}
+
+#[test]
 fn any_change_is_unbind_and_bind() {
     let was = binding("10.0.0.1", "eth0");
     let changes = [

@@ -8,7 +8,7 @@ use futures::FutureExt;
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::links::{self, Link};
 use leasehold_dataplane::plan::{
-    Bound, ClientRoutes, RoutingProblem, neighbour_address, remote_address,
+    Bound, ClientRoutes, HostRoutes, RoutingProblem, neighbour_address, remote_address,
 };
 use leasehold_dataplane::route_lookup::{look_up, rule_sources};
 use leasehold_dataplane::{DataplaneError, Event, Watch, sysctl};
@@ -44,6 +44,7 @@ pub(super) struct KnownNetwork {
     watch: Watch,
     links: Option<Arc<BTreeMap<String, Link>>>,
     last_read: Option<AddressSummary>,
+    host_routes: BTreeMap<(String, Network), HostRoutes>,
 }
 
 struct AddressSummary {
@@ -56,7 +57,12 @@ struct AddressSummary {
 
 impl KnownNetwork {
     pub(super) fn open() -> Result<Self, DataplaneError> {
-        Ok(Self { watch: Watch::open()?, links: None, last_read: None })
+        Ok(Self {
+            watch: Watch::open()?,
+            links: None,
+            last_read: None,
+            host_routes: BTreeMap::new(),
+        })
     }
 
     pub(super) fn handle_new_needs(&mut self) {
@@ -118,6 +124,8 @@ pub(super) async fn check(
     links: &BTreeMap<String, Link>,
     before: &[ConnectivityFault],
 ) -> Result<Vec<ConnectivityFault>, DataplaneError> {
+    let mut host_routes = known.host_routes.clone();
+    host_routes.retain(|place, _| needs.contains_key(place));
     let host = Host {
         addresses,
         summary: known.read(needs, addresses).await?,
@@ -138,13 +146,15 @@ pub(super) async fn check(
             faults.extend(known);
             continue;
         };
-        let found = host.fault(interface, link, *network, need).await;
+        let seen = host_routes.entry((interface.clone(), *network)).or_default();
+        let found = host.fault(interface, link, *network, need, seen).await;
         let hidden = known.filter(|known| {
             host.holds(need) && found.as_ref().is_none_or(|found| found.why != known.why)
         });
         faults.extend(hidden.map(|known| ConnectivityFault { is_hidden: true, ..known }));
         faults.extend(found);
     }
+    known.host_routes = host_routes;
     Ok(faults)
 }
 
@@ -166,6 +176,7 @@ impl Host<'_> {
         link: &Link,
         network: Network,
         need: &Need,
+        seen: &mut HostRoutes,
     ) -> Option<ConnectivityFault> {
         let (vip, handle) = (*need.vips.first()?, self.addresses.handle());
         let is_in_subnet = |entry: &&Bound| {
@@ -191,7 +202,7 @@ impl Host<'_> {
             far: look_up(handle, source, remote_address(vip.is_ipv4())).await.ok()?,
             strict: vip.is_ipv4() && sysctl::has_strict_rp_filter(interface),
         };
-        let found = routes.problem()?;
+        let found = seen.uncover(routes).problem()?;
         let why = found.describe(vip, interface);
         Some(ConnectivityFault::new(interface, network, found == RoutingProblem::NoRoute, why))
     }

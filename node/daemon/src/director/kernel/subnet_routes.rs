@@ -52,11 +52,12 @@ impl SubnetRoutes {
             // A failed route lookup may be caused by a deliberate blackhole route, so change
             // nothing.
             let way = look_up(self.addresses.handle(), None, home.neighbour).await;
-            if !way.is_ok_and(|way| home.is_route_missing(way)) {
+            let route = home.route();
+            let is_restored = self.routes.contains(&route);
+            if !way.is_ok_and(|way| home.is_route_missing(way, is_restored)) {
                 continue;
             }
-            let route = home.route();
-            if !self.routes.contains(&route) {
+            if !is_restored {
                 tracing::warn!(
                     "{} has address {} but no route to {}/{}, so VIP {} can't reply to clients \
                      in that network; Leasehold restores the route while the VIP is bound here; \
