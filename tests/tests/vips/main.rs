@@ -1,6 +1,7 @@
 //! Which director replies for a VIP, as clients see it: failovers, tracking, VRRP, routes and the
 //! fence.
 
+mod added_vips;
 mod address_lifetime;
 mod busy;
 mod close;
@@ -9,6 +10,7 @@ mod connectivity;
 mod failover;
 mod half_broken;
 mod host_changes;
+mod host_state;
 mod leaving;
 mod link_local;
 mod member_traffic;
