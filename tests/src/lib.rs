@@ -6,6 +6,7 @@ mod folder;
 pub mod http;
 mod outage;
 pub mod recipes;
+pub mod systemctl;
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};

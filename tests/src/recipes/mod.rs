@@ -55,6 +55,7 @@ impl Recipe {
             witness,
             cluster_file: true,
             logs_grants: true,
+            env: crate::systemctl::ENV,
             profile,
             ..Plan::new(find_binary()?)
         })?;

@@ -4,6 +4,7 @@ mod cloud;
 mod cloud_limits;
 mod forwarding;
 mod load_balancer;
+mod migration;
 mod moto;
 mod patroni;
 mod services;

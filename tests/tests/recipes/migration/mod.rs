@@ -1,0 +1,7 @@
+//! `leasehold migrate` on hosts that run keepalived, under a steady client.
+
+mod client;
+mod faults;
+mod round_trip;
+mod setup;
+mod site;

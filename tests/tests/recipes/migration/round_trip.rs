@@ -1,0 +1,146 @@
+//! Each set-up is rehearsed, switched and taken back.
+#![expect(clippy::print_stdout, reason = "the figures are for whoever asks to see them")]
+
+use std::time::Duration;
+
+use leasehold_lab::cluster::SOON;
+use leasehold_lab::vm::with_module;
+use leasehold_lab::{Observation, Result, Returns};
+use leasehold_tests::{assert_outages_below, longest_outage};
+
+use super::client::Rounds;
+use super::setup::Setup;
+use super::site::Site;
+
+const OUTAGE_MAX: Duration = Duration::from_secs(1);
+
+macro_rules! round_trips {
+    ($($name:ident),*) => {
+        $(#[test]
+        fn $name() -> Result<()> {
+            round_trip(stringify!($name))
+        })*
+    };
+}
+
+round_trips!(
+    active_active,
+    dual_stack,
+    init_fail,
+    labelled_vip,
+    nopreempt,
+    notify_backup_stops_the_service,
+    notify_stop_stops_the_service,
+    routes_and_rules,
+    strict_with_password,
+    sync_group,
+    three_directors,
+    track_file,
+    unicast_pair,
+    virtual_mac,
+    virtual_mac_ipv6
+);
+
+#[test]
+fn load_balancers_with_ipvs() -> Result<()> {
+    let names =
+        ["lvs_nat", "lvs_direct_http", "lvs_direct_unicast", "lvs_direct_wlc", "lvs_tunnel"];
+    with_module("ip_vs", || names.into_iter().try_for_each(round_trip))
+}
+
+fn round_trip(name: &str) -> Result<()> {
+    let mut site = Site::start(Setup::read(name))?;
+    let network = site.state("network-state");
+    let rehearsal = changes_nothing(&mut site, |site| site.rehearse())?;
+    let (requests, seen) = switch(&mut site, |site| site.migrate("switch").map(drop))?;
+    let way_back = go_back(&mut site)?;
+    let changes = || site.changes("network-state", &network);
+    site.cluster.eventually("the hosts to be as they were", changes, Vec::is_empty)?;
+    site.assert_files_unchanged();
+    println!(
+        "{name}: rehearsal {} of {} requests failed; switch {} ms down, {} requests failed; \
+         way back {} ms down; no duplicate",
+        rehearsal.failed.len(),
+        rehearsal.begun,
+        longest_outage(&seen).0.as_millis(),
+        requests.failed.len(),
+        longest_outage(&way_back).0.as_millis()
+    );
+    Ok(())
+}
+
+/// Asserts that neither the client nor the hosts notice `work`.
+pub(super) fn changes_nothing(
+    site: &mut Site,
+    work: impl FnOnce(&mut Site) -> Result<()>,
+) -> Result<Rounds> {
+    let before = ["network-state", "settings"].map(|script| (script, site.state(script)));
+    let observer = site.observe()?;
+    let requests = site.under_requests(work)?;
+    assert_one_host_answered(&observer.stop()?);
+    for (script, state) in before {
+        assert_eq!(site.changes(script, &state), [""; 0]);
+    }
+    assert!(requests.failed.is_empty(), "{requests:?}");
+    assert!(site.notified().is_empty(), "{:?}", site.notified());
+    assert!(site.is_keepalived(true));
+    Ok(requests)
+}
+
+/// Asserts that `work` replaces keepalived quickly, and moves no VIP to another host.
+pub(super) fn switch(
+    site: &mut Site,
+    work: impl FnOnce(&Site) -> Result<()>,
+) -> Result<(Rounds, Observation)> {
+    let observer = site.observe()?;
+    let requests = site.under_requests(|site| {
+        work(site)?;
+        assert_eq!(site.misplaced_vips(), []);
+        site.cluster.wait_for("keepalived's unit", |_| site.is_keepalived(false).then_some(()))?;
+        let is_complete = |calls: &Vec<_>| calls.len() == site.setup.notified.len();
+        site.cluster.eventually("the notify scripts", || site.notified(), is_complete)?;
+        site.wait_for_service()
+    })?;
+    let seen = observer.stop()?;
+    assert_one_host_answered(&seen);
+    assert_outages_below(&seen, 0, OUTAGE_MAX);
+    assert!(site.setup.service_restarts || requests.outage() < OUTAGE_MAX, "{requests:?}");
+    assert!(!requests.failed.contains(&(requests.begun - 1)), "{requests:?}");
+    assert_eq!(site.misplaced_vips(), []);
+    assert_eq!(site.notified(), site.setup.notified);
+    Ok((requests, seen))
+}
+
+fn go_back(site: &mut Site) -> Result<Observation> {
+    let observer = site.observe()?;
+    if site.setup.back_without_quorum {
+        for member in 1..site.cluster.nodes().len() {
+            site.cluster.daemon(member)?.kill_tree()?;
+            site.cluster.mark_down(member);
+        }
+    }
+    for director in (0..site.directors().len()).rev() {
+        if site.cluster.is_up(director) {
+            site.cluster.stop(director)?;
+            // The unit's `ExecStopPost`.
+            site.cluster.cli(director, &["close"])?;
+        }
+        site.cluster.cli(director, &["close", "--all"])?;
+    }
+    site.start_first_keepalived()?;
+    // A router forwards even without its VIP, while its neighbours remember it.
+    observer.wait_for_all(SOON)?;
+    // When one keepalived preempts another, both answer for a moment.
+    let seen = observer.stop()?;
+    assert_eq!(seen.duplicates_total(Returns::AtMost(1)), 0);
+    site.start_every_keepalived()?;
+    Ok(seen)
+}
+
+#[track_caller]
+fn assert_one_host_answered(seen: &Observation) {
+    for vip in seen.records.keys() {
+        assert_eq!(seen.duplicates(*vip, Returns::AtMost(0)), [], "{vip}");
+        assert_eq!(seen.reply_runs(*vip).len(), 1, "{vip}: {:?}", seen.reply_runs(*vip));
+    }
+}
