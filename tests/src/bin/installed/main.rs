@@ -3,6 +3,7 @@
 #![expect(clippy::print_stdout, reason = "the transcript is this program's output")]
 
 mod guest;
+mod migration;
 mod reload;
 mod site;
 mod witness;
@@ -39,6 +40,7 @@ fn main() -> Result<()> {
     leasehold_lab::sweep();
     match &std::env::args().collect::<Vec<_>>()[..] {
         [_, part, packages] if part == "witness" => witness::run(Path::new(packages)),
+        [_, part, packages] if part == "migration" => migration::run(Path::new(packages)),
         [_, part, packages] if part == "director" => director(Path::new(packages)),
         _ => bail!("run this by `sh .ci/installed`"),
     }
