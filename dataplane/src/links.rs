@@ -34,6 +34,13 @@ pub struct Link {
 }
 
 impl Link {
+    /// Whether this interface has the MAC address and the parent of `macvlan`, under any name.
+    #[must_use]
+    pub fn is_like(&self, macvlan: &Macvlan, all: &BTreeMap<String, Self>) -> bool {
+        self.mac == Some(macvlan.mac)
+            && all.get(&macvlan.parent).is_some_and(|parent| self.parent == Some(parent.index))
+    }
+
     /// Whether directors can exchange hellos over this interface when it is up.
     #[must_use]
     pub fn carries_hellos(&self) -> bool {

@@ -93,6 +93,32 @@ impl Macvlans {
         outcome
     }
 
+    /// Deletes the macvlans of another program that have the MAC address and parent of any of `wanted`.
+    ///
+    /// # Errors
+    /// The first failure.
+    pub async fn delete_foreign(&self, wanted: &[Macvlan]) -> Result<(), DataplaneError> {
+        let links = links::list(&self.handle).await?;
+        for macvlan in wanted {
+            for link in links.values().filter(|link| !link.ours && link.is_like(macvlan, &links)) {
+                let (index, up) = (link.index, link.up);
+                self.delete(&ExistingMacvlan { index, macvlan: macvlan.clone(), up }).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Sets the sysctls of our macvlans again, after another program has changed them.
+    ///
+    /// # Errors
+    /// The first failure.
+    pub async fn repair_sysctls(&self) -> Result<(), DataplaneError> {
+        self.read().await?.0.into_iter().try_for_each(|ExistingMacvlan { macvlan, .. }| {
+            set_sysctls(&macvlan)
+                .map_err(|source| DataplaneError::Settings { name: macvlan.name, source })
+        })
+    }
+
     async fn read(&self) -> Result<(Vec<ExistingMacvlan>, BTreeMap<String, u32>), DataplaneError> {
         let all = links::read(&self.handle).await?;
         let named = all.iter().filter_map(links::link).map(|(name, link)| (name, link.index));

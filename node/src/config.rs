@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::io::Read;
 use std::os::fd::AsFd;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use leasehold_daemon::api::grpc::backends::BEYOND_NFTABLES;
@@ -73,8 +73,8 @@ impl Document {
     }
 }
 
-pub(super) fn check(file: &Path, output: Output) -> anyhow::Result<()> {
-    let document = Document::read(file)?;
+pub(super) fn check(target: &Target, file: Option<&PathBuf>, output: Output) -> anyhow::Result<()> {
+    let document = Document::read(&cluster_file::locate(target, file)?)?;
     let config = document.parse()?;
     let together = match &document.cluster {
         Some(cluster) => check_together(&cluster.members, &config),
@@ -215,15 +215,24 @@ pub(super) fn fetch_current(target: &Target) -> anyhow::Result<(Config, u64)> {
 }
 
 pub(super) fn import(args: &Import) -> anyhow::Result<()> {
+    out::data(&document::to_toml(&merge(&args.files, |_| Vec::new())?))
+}
+
+/// Merges each node's keepalived.conf, and prints the warnings. `check` may find further errors.
+pub(super) fn merge(
+    files: &[(String, PathBuf)],
+    check: fn(&[keepalived::Source<'_>]) -> Vec<Diagnostic>,
+) -> anyhow::Result<Config> {
     let mut sources = Vec::new();
-    for (node, file) in &args.files {
+    for (node, file) in files {
         sources.push((node, file.display().to_string(), read(file)?));
     }
     let sources: Vec<_> = sources
         .iter()
         .map(|(node, file, text)| keepalived::Source { node: Some(node.as_str()), file, text })
         .collect();
-    let (config, diagnostics) = keepalived::to_config(&sources, &Disk);
+    let (config, mut diagnostics) = keepalived::to_config(&sources, &Disk);
+    diagnostics.extend(check(&sources));
     let texts: Vec<_> = sources.iter().map(|source| (source.file, source.text)).collect();
     let config = accept(config, &diagnostics, &texts)?;
     if config.instances.is_empty() && config.virtual_servers.is_empty() {
@@ -238,7 +247,7 @@ pub(super) fn import(args: &Import) -> anyhow::Result<()> {
             "{file}: warning: the file is empty, so its director will hold nothing"
         ));
     }
-    out::data(&document::to_toml(&config))
+    Ok(config)
 }
 
 pub(super) fn export(target: &Target, args: &Export) -> anyhow::Result<()> {

@@ -27,6 +27,12 @@ pub(super) fn confirm(
 ) -> anyhow::Result<ApplyRequest> {
     let asks = !request.dry_run && can_ask();
     if !is_required && !asks {
+        if can_ask() {
+            out::note(
+                "this dry run tries no check; add --keep-serving for that, or use `leasehold migrate` \
+                 while keepalived runs",
+            );
+        }
         return Ok(request);
     }
     let dry_run = ApplyRequest { dry_run: true, preflight: true, ..request.clone() };

@@ -31,6 +31,7 @@ mod leave;
 mod manual;
 mod member_address;
 mod members;
+mod migrate;
 mod ok_to_stop;
 mod overrule;
 mod overview;
@@ -89,9 +90,7 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Run(args) => run::run(arguments.data_dir, &args),
         Command::Secret { command } => setup::secret(&command),
         Command::Wait { timeout, output } => wait::wait(&target, timeout, output),
-        Command::Check { file, output } => {
-            config::check(&cluster_file::locate(&target, file.as_ref())?, output)
-        }
+        Command::Check { file, output } => config::check(&target, file.as_ref(), output),
         Command::Reload(args) => cluster_file::reload(&target, &args),
         Command::Confirm { revision, output } => revisions::confirm(&target, revision, output),
         Command::Quorum { kind, output } => members::quorum(&target, kind, output),
@@ -101,6 +100,7 @@ fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Member { command } => members::member(&target, &command),
         Command::Ca { command } => ca::ca(&arguments.data_dir, &command),
         Command::Apply(args) => config::apply(&target, &args),
+        Command::Migrate(args) => migrate::migrate(&target, &args),
         Command::Import(args) => config::import(&args),
         Command::Doctor(args) => doctor::command::run(&target, &args),
         Command::Bundle { cluster_file } => bundle::bundle(&target, cluster_file),

@@ -25,6 +25,7 @@ pub mod leader;
 pub mod listen_address;
 pub mod member;
 pub mod membership;
+pub mod migration;
 pub mod notify;
 pub mod ok_to_stop;
 pub mod other_clusters;

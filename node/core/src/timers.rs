@@ -118,6 +118,13 @@ pub const STATEMENT_FRESH_FOR: Duration = Duration::from_secs(1);
 /// How long a fork is reported after the last statement of the other side.
 pub const RIVAL_LISTED_FOR: Duration = Duration::from_secs(5);
 
+/// When a switch from keepalived is given up, if the directors stop it, and if the operator does.
+pub const SWITCH_WITHIN: Duration = Duration::from_secs(20);
+pub const SWITCH_BY_HAND_WITHIN: Duration = Duration::from_secs(600);
+
+/// How long notifications wait for keepalived to exit after the takeover.
+pub const KEEPALIVED_EXITS_WITHIN: Duration = Duration::from_secs(10);
+
 /// How long a stop waits for the votes to move, unless the ttl is long.
 pub const GIVE_UP_VOTE_WITHIN: Duration = Duration::from_secs(20);
 
@@ -194,6 +201,12 @@ mod tests {
             format!("missed it for {} s", s(CLOUD_LOST_AFTER)),
             format!("the API alone after {} s", s(CLOUD_ARRIVES_WITHIN)),
             format!("unconfirmed for {} s", s(CLOUD_CONFIRMS_WITHIN)),
+            format!(
+                "after {} s, or {} min by hand",
+                s(SWITCH_WITHIN),
+                minutes(SWITCH_BY_HAND_WITHIN)
+            ),
+            format!("keepalived has exited, or after {} s", s(KEEPALIVED_EXITS_WITHIN)),
             format!("{GRACE_TTLS} ttls without progress"),
             format!("{} ttls, doubling up to {}", PROBATION_TTLS.0, PROBATION_TTLS.1),
             format!("at least {} s", s(services_within(Duration::ZERO))),

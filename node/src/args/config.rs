@@ -85,6 +85,38 @@ pub(crate) struct Import {
     pub(crate) files: Vec<(String, PathBuf)>,
 }
 
+#[derive(Debug, Args)]
+#[command(subcommand_negates_reqs = true)]
+#[command(override_usage = "leasehold migrate NODE=FILE...\n       leasehold migrate COMMAND")]
+pub(crate) struct Migrate {
+    /// A copy of keepalived.conf from each director that runs keepalived.
+    #[arg(required = true, value_name = "NODE=FILE", value_parser = node_and_file)]
+    pub(crate) files: Vec<(String, PathBuf)>,
+    #[command(subcommand)]
+    pub(crate) command: Option<MigrateCommand>,
+}
+
+#[derive(Clone, Copy, Debug, Subcommand)]
+pub(crate) enum MigrateCommand {
+    /// Show who would hold each VIP. Exits with 1 unless the rehearsal passes or the switch is done.
+    Status(Output),
+    /// Let the directors run the checks' scripts that `migrate status` lists.
+    AllowScripts,
+    /// Stop and disable keepalived on all directors, and take its VIPs over where they are.
+    Switch {
+        /// Do not call systemctl, but say when to stop keepalived on which director.
+        #[arg(long)]
+        by_hand: bool,
+        /// Switch although checks fail, provided that every VIP stays where it is.
+        #[arg(long)]
+        ignore_failing_checks: bool,
+    },
+    /// Give up a switch that is waiting, or else end the rehearsal and remove its configuration.
+    Cancel,
+    /// After the switch, stop warning of a keepalived that runs on a director.
+    Forget,
+}
+
 fn node_and_file(argument: &str) -> Result<(String, PathBuf), String> {
     match argument.split_once('=') {
         Some((node, file)) if !node.is_empty() && !file.is_empty() => {

@@ -143,6 +143,11 @@ pub(super) enum Command {
     },
     /// Merge each node's keepalived.conf into one configuration, and print it.
     Import(Import),
+    /// Move in from a running keepalived: rehearse its files, and then switch.
+    ///
+    /// With files, this imports them, starts the rehearsal and writes this host's cluster file. The
+    /// directors then only run the checks, and keepalived serves until `leasehold migrate switch`.
+    Migrate(Migrate),
     /// Print the configuration as TOML, or as one director's keepalived.conf.
     Export(Export),
     /// List the configuration's revisions, with author, time and message.

@@ -70,6 +70,28 @@ pub fn nftables_errors(sources: &[Source<'_>], includes: &dyn Includes) -> Vec<D
     document::located_nftables_errors(&config, &places, Syntax::Keepalived)
 }
 
+/// Reports the blocks whose items keepalived removes when it stops, and Leasehold does not put back.
+#[must_use]
+pub fn lost_at_stop(sources: &[Source<'_>], includes: &dyn Includes) -> Vec<Diagnostic> {
+    const BLOCKS: [&str; 3] = ["static_ipaddress", "static_routes", "static_rules"];
+    let (mut report, mut errors) = (Report::default(), Vec::new());
+    let nodes = sources.iter().filter_map(|source| source.node).collect();
+    for source in sources {
+        for statement in syntax::statements(source, &nodes, includes, &mut report) {
+            let name = statement.name();
+            if BLOCKS.contains(&name) && statement.block.iter().flatten().next().is_some() {
+                let message = format!("the host would lose its {name} when keepalived stops");
+                let error = Diagnostic::error(Some(report.place(statement.keyword.at)), message);
+                errors.push(error.hint(
+                    "remove the block and reload keepalived, and then add its items to the \
+                     system's network configuration",
+                ));
+            }
+        }
+    }
+    errors
+}
+
 fn read(sources: &[Source<'_>], includes: &dyn Includes) -> (Config, Places, Report) {
     let mut report = Report::default();
     refuse_ambiguous(sources, &mut report);

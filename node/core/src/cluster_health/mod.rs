@@ -220,6 +220,12 @@ fn headline(
         let found = known.into_iter().find(|(code, _)| *code == condition.code);
         return format!("DOWN: this member {}", found.map_or("has no quorum", |(_, text)| text));
     }
+    if conditions.iter().any(|condition| condition.code == Code::Migration) {
+        return format!(
+            "{}: rehearsing; {instances} of {instances} instances left to keepalived",
+            verdict.keyword()
+        );
+    }
     let unserved: BTreeSet<_> = down().flat_map(|condition| &condition.instances).collect();
     // An instance without a holder is not down while it yields to another router.
     let unheld = conditions.iter().filter(|condition| condition.code == Code::InstanceUnserved);

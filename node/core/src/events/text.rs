@@ -208,6 +208,9 @@ fn describe_act(author: &str, act: &OperatorAction) -> String {
         OperatorAction::Overrule { fork } => {
             format!("{author} made this side the winner of the fork {fork}")
         }
+        OperatorAction::SwitchFromKeepalived => {
+            format!("{author} armed the switch from keepalived")
+        }
         OperatorAction::AutoQuorum => format!("{author} made the quorum automatic"),
         OperatorAction::Quorum { dynamic: true } => format!("{author} made the quorum dynamic"),
         OperatorAction::Quorum { dynamic: false } => format!("{author} made the quorum fixed"),

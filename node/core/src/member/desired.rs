@@ -89,6 +89,7 @@ impl Desired {
     /// Whether `state` has the same virtual servers: the same revision and operator overrides.
     pub(super) fn has_same_services(&self, state: &State) -> bool {
         self.state.revision == state.revision
+            && self.state.is_rehearsing() == state.is_rehearsing()
             && self.state.overrides == state.overrides
             && self.state.own_real_servers == state.own_real_servers
     }

@@ -36,7 +36,7 @@ pub struct UnitFacts {
     pub left: Option<LeftTo>,
 }
 
-/// Who has a unit with `foreign_master = yield`, if no director serves it.
+/// Who notifies for a unit during a migration, or with `foreign_master = yield`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LeftTo {
     /// No other router is known, but one may be found yet.
@@ -133,6 +133,9 @@ impl Facts {
         report: &Eligibility,
         claims: &BTreeSet<IpAddr>,
     ) {
+        if state.holds_notifications_back(director) {
+            return self.units.iter_mut().for_each(|unit| unit.left = Some(LeftTo::ThisHost));
+        }
         for unit in self.units.iter_mut().filter(|unit| unit.held.is_none()) {
             let holder = unit.lease.and_then(|group| state.leases.get(&group)?.holder);
             let holder = holder.and_then(|node| state.members.get(&node));

@@ -25,6 +25,7 @@ pub use added_vips::{AddedVips, added_vips};
 pub use compare::changes;
 pub use interfaces::missing_interfaces;
 pub use moves::ClusterView;
+pub(crate) use moves::holders;
 pub use network::HostNetwork;
 pub use preflight::{AllFindings, Findings, Judgement};
 pub use summary::summary;

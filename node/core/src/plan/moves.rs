@@ -53,7 +53,7 @@ impl ClusterView<'_> {
 pub(super) type Holders = BTreeMap<String, Result<BTreeSet<NodeId>, String>>;
 
 /// The holders once placement has settled.
-pub(super) fn holders(cluster: &ClusterView<'_>) -> Holders {
+pub(crate) fn holders(cluster: &ClusterView<'_>) -> Holders {
     let (settled, _) = settle(cluster);
     let mut directors = cluster.directors.to_vec();
     directors.retain(|member| member.role == Role::Director);

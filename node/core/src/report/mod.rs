@@ -94,6 +94,7 @@ pub enum Fact {
     FenceDisplaced(Option<Problem>),
     FenceMarkErased(Option<String>),
     DiskFull(Option<String>),
+    KeepalivedRunning(Option<String>),
     AddressLost(Option<Problem>),
     /// The cluster file is invalid, or the cluster falls short of it.
     ClusterFile(Option<Problem>),
@@ -180,18 +181,12 @@ impl ReportWriter {
             Fact::Attachments(all) => self.handle_attachments(&all),
             Fact::HolderProbeDown(why) => self.replace_of_member(Code::HolderProbeDown, why),
             Fact::Conntrack { count, max } => self.handle_conntrack(count, max),
-            Fact::OtherClusters(others) => {
-                let all = others.iter().flat_map(OtherClusters::conditions);
-                // These appear in the warnings of a change too, where no view adds the remedy.
-                let all =
-                    all.map(|(name, own)| (name, own.with_remedy(Code::OtherCluster.remedy())));
-                set(&mut report.other_clusters_checked, others.as_ref().map(|all| all.checked))
-                    .max(self.replace(&[Code::OtherCluster], all))
-            }
+            Fact::OtherClusters(others) => self.handle_other_clusters(others),
             Fact::ForeignRouters(routers) => set(&mut report.foreigners, routers),
             Fact::AddressConflicts(reasons) => self.replace_each(Code::AddressConflict, &reasons),
             Fact::FenceDisplaced(why) => self.replace_of_member(Code::FenceDisplaced, why),
             Fact::FenceMarkErased(why) => self.replace_of_member(Code::FenceMarkErased, why),
+            Fact::KeepalivedRunning(why) => self.replace_of_member(Code::KeepalivedRunning, why),
             Fact::DiskFull(why) => self.replace_of_member(Code::DiskFull, why),
             Fact::AddressLost(why) => self.replace_of_member(Code::AddressLost, why),
             Fact::FileNotApplied(found) => {
@@ -230,6 +225,14 @@ impl ReportWriter {
         advance(&mut self.report.tracked, checked, self.awaited)
             .max(set(&mut self.report.priority_delta, deltas.collect()))
             .max(self.replace(&codes, conditions))
+    }
+
+    fn handle_other_clusters(&mut self, others: Option<OtherClusters>) -> Update {
+        let all = others.iter().flat_map(OtherClusters::conditions);
+        // These appear in the warnings of a change too, where no view adds the remedy.
+        let all = all.map(|(name, own)| (name, own.with_remedy(Code::OtherCluster.remedy())));
+        set(&mut self.report.other_clusters_checked, others.as_ref().map(|all| all.checked))
+            .max(self.replace(&[Code::OtherCluster], all))
     }
 
     fn handle_attachments(

@@ -2,6 +2,8 @@
 //! notifications. Each folder except `script` is one thread, or the guard process. The modules are
 //! listed by rank, as explained in `lib.rs`.
 
+pub(crate) mod migration;
+
 pub(crate) mod preflight;
 
 pub(crate) mod after_fork;

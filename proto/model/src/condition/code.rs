@@ -106,6 +106,11 @@ codes! {
         "compare with `leasehold diff` on that member, and run `leasehold reload` there";
     UnconfirmedChange, "unconfirmed_change", Notice, [],
         "to keep the change, run `leasehold confirm`";
+    Migration, "migration", Notice, [],
+        "see `leasehold migrate status`";
+    KeepalivedRunning, "keepalived_running", Warning, [],
+        "run `systemctl disable --now keepalived` there, or `leasehold migrate forget` if it serves \
+         other VIPs";
     Witness, "witness", Ineligible, [OfMember],
         "nothing to do";
     WitnessSecret, "witness_secret", Warning, [],

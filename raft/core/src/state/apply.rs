@@ -50,9 +50,7 @@ impl State {
             Command::Handover { group, epoch, to, cause } => {
                 self.handover(*group, *epoch, *to, *cause)
             }
-            Command::Leases { changes } => {
-                Outcome::Each(changes.iter().map(|change| self.change(index, at, change)).collect())
-            }
+            Command::Leases { changes } => self.change_each(index, at, changes),
             Command::Pin { group, node } => self.pin(*group, *node),
             Command::Unpin { group } => self.unpin(*group),
             Command::Retired { items } => self.retired(items),
@@ -96,8 +94,13 @@ impl State {
             Command::CommonResults { revision, results } => self.add_results(*revision, results),
             Command::ClientRecords { revision, records } => self.set_records(*revision, records),
             Command::Alert(alert) => self.record_alert(alert),
+            Command::Migration(change) => self.change_migration(at, change),
             Command::Silence(silence) => set(&mut self.silence, silence.clone()),
         }
+    }
+
+    fn change_each(&mut self, index: u64, at: u64, commands: &[Command]) -> Outcome {
+        Outcome::Each(commands.iter().map(|command| self.change(index, at, command)).collect())
     }
 
     fn transact(&mut self, index: u64, at: u64, commands: &[Command]) -> Outcome {
@@ -149,7 +152,9 @@ impl State {
         note: Option<&Note>,
         unshared_bytes: Option<u64>,
     ) -> Outcome {
-        if let Some(why) = self.refusal_while_unconfirmed() {
+        if let Some(why) =
+            self.refusal_while_unconfirmed().or(self.refusal_during_migration(config))
+        {
             return Outcome::Refused(why);
         }
         if *config == self.config {
@@ -173,7 +178,10 @@ impl State {
     }
 
     /// Reconciles the groups and their leases with `next`.
-    fn reconcile_groups(&mut self, index: u64, at: u64, next: &Config) {
+    pub(super) fn reconcile_groups(&mut self, index: u64, at: u64, next: &Config) {
+        if self.is_rehearsing() {
+            return;
+        }
         let (groups, shares) = (self.groups_of(next), self.shares_of(next));
         self.retire_departing(index, next, &groups, &shares);
         (self.groups, self.shares) = (Arc::new(groups), Arc::new(shares));

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::format::{first, is_first};
 use super::{
     Alert, Cause, ClientRecords, CommonResults, CredentialChange, ForkId, Forks, JournalRecord,
-    Note, Origin, Part, PauseChange, Retiring, Silence, TimingSource, Winner,
+    MigrationChange, Note, Origin, Part, PauseChange, Retiring, Silence, TimingSource, Winner,
 };
 use crate::lease::Timing;
 
@@ -239,6 +239,8 @@ pub enum Command {
     Overrule {
         fork: ForkId,
     },
+    /// Since format 10.
+    Migration(MigrationChange),
 }
 
 /// The result of applying an entry.

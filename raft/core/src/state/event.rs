@@ -205,6 +205,8 @@ pub enum OperatorAction {
     Overrule {
         fork: String,
     },
+    /// Since format 10.
+    SwitchFromKeepalived,
     /// `credential` describes a join token or a client certificate.
     Issue {
         credential: String,

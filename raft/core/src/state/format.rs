@@ -44,6 +44,9 @@ pub const CLIENT_RECORDS: u8 = 10;
 /// The first format in which the new holder records an outage.
 pub const OUTAGES: u8 = 10;
 
+/// The first format with a [`Migration`](super::Migration).
+const MIGRATION: u8 = 10;
+
 /// The first format with transactions and unconfirmed changes.
 const SAFE_CHANGES: u8 = 9;
 
@@ -91,6 +94,9 @@ impl Command {
         match self {
             Self::Forks(_) | Self::Overrule { .. } => VERDICTS,
             Self::Asked { command, .. } if let Self::Overrule { .. } = &**command => VERDICTS,
+            Self::Migration(_) => MIGRATION,
+            Self::Asked { command, .. } if let Self::Migration(_) = &**command => MIGRATION,
+            Self::Transaction(all) if let [Self::Migration(_), ..] = all[..] => MIGRATION,
             Self::Transaction(_)
             | Self::Unconfirmed { .. }
             | Self::Confirm { .. }
@@ -181,6 +187,9 @@ impl State {
     pub fn format(&self) -> u8 {
         if self.forks.is_some() || self.predecessors().nth(1).is_some() {
             return VERDICTS;
+        }
+        if self.migration.is_some() {
+            return MIGRATION;
         }
         if !self.client_records.is_empty() {
             return CLIENT_RECORDS;

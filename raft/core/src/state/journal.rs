@@ -12,8 +12,8 @@ use leasehold_model::{Cause, Epoch, GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Command, Event, EventKind, JournalRecord, Move, MoveDetails, OperatorAction, Outage, State,
-    TimingSource,
+    Command, Event, EventKind, JournalRecord, MigrationChange, Move, MoveDetails, OperatorAction,
+    Outage, State, TimingSource,
 };
 
 /// The most events kept, not counting [routine](EventKind::is_routine) events.
@@ -332,6 +332,7 @@ impl State {
             Command::Confirm { revision } => OperatorAction::Confirm { revision: *revision },
             Command::Overrule { fork } => OperatorAction::Overrule { fork: fork.to_string() },
             Command::AutoQuorum => OperatorAction::AutoQuorum,
+            Command::Migration(MigrationChange::Arm { .. }) => OperatorAction::SwitchFromKeepalived,
             Command::Credentials(change) => change.action(),
             Command::Remove { node } => OperatorAction::Remove { node: name(node) },
             Command::Override { real_server, word } => OperatorAction::RealServer {
@@ -375,6 +376,7 @@ impl State {
             | Command::CaughtUp { .. }
             | Command::Yield { .. }
             | Command::Forks(_)
+            | Command::Migration(_)
             | Command::Record { .. } => return None,
         })
     }

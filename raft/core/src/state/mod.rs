@@ -21,6 +21,7 @@ mod journal;
 mod lease;
 mod lineage;
 mod members;
+mod migration;
 mod outage;
 mod own_real_servers;
 mod packed;
@@ -66,6 +67,9 @@ pub use journal::{Absence, EVENTS_KEPT, Journal, OUTAGE_BUCKETS_MS, Silence, Tot
 pub use lease::{Lease, Retiring};
 pub use leasehold_model::Cause;
 pub use lineage::{Comparison, DIGESTS_KEPT, Lineage, Position, fnv1a_64};
+pub use migration::{
+    Migration, MigrationChange, MigrationPhase, NO_REHEARSAL, Switch, SwitchPlan, SwitchStage,
+};
 pub use outage::{Outage, Precision};
 pub use pause::{Pause, PauseChange};
 pub use predecessor::{Predecessor, Succession};
@@ -100,6 +104,9 @@ pub struct State {
     /// Set while the current revision waits for an operator's confirmation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unconfirmed: Option<Unconfirmed>,
+    /// While a migration [rehearses](State::is_rehearsing) `config`, there are no groups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub migration: Option<Arc<Migration>>,
     /// The group of each unshared instance in `config`. The instances of a sync group have the same
     /// group.
     pub groups: Arc<BTreeMap<String, GroupId>>,

@@ -61,6 +61,7 @@ impl State {
         // The lost members may have stored a confirmation.
         self.unconfirmed = None;
         self.pause = None;
+        self.settle_migration();
         self.pins.clear();
         self.client_check_failures.clear();
         self.client_records = Arc::default();
@@ -81,6 +82,12 @@ impl State {
         let at = origin.map_or(0, |origin| origin.at_unix_ms);
         self.applied = newer.revision.0.max(self.applied + 1);
         self.unconfirmed = None;
+        if self.leases.is_empty() {
+            // What `newer` only rehearses must not be served, and what it serves needs groups.
+            self.migration.clone_from(&newer.migration);
+            self.settle_migration();
+            self.reconcile_groups(self.applied, at, &self.config.clone());
+        }
         self.apply_config(self.applied, at, &newer.config, origin.map(|origin| &origin.note), None);
         if let Some((own, newer)) = self.lineage.as_mut().zip(newer.lineage.as_ref()) {
             Arc::make_mut(own).revisions = newer.revisions;

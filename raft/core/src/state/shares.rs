@@ -34,10 +34,13 @@ impl State {
     }
 
     /// A view of the state for programming `node`'s fence and kernel. The node's own shares are
-    /// added to `groups`, so a shared instance looks like any other. Never apply an entry to this
-    /// view.
+    /// added to `groups`, so a shared instance looks like any other. A rehearsed configuration is
+    /// left out. Never apply an entry to this view.
     #[must_use]
     pub fn view_for(self: Arc<Self>, node: NodeId) -> Arc<Self> {
+        if self.is_rehearsing() {
+            return self.without_config();
+        }
         if self.shares.is_empty() {
             return self;
         }

@@ -33,7 +33,7 @@ impl State {
 
     fn validate_groups(&self) -> Validity {
         let names = |shared| {
-            let all = self.config.instances.iter();
+            let all = self.config.instances.iter().filter(|_| !self.is_rehearsing());
             all.filter(move |(_, instance)| instance.shared == shared).map(|(name, _)| name)
         };
         ensure(self.groups.keys().eq(names(false)), "each unshared instance has a group")?;

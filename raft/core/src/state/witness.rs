@@ -50,6 +50,7 @@ impl Command {
             | Self::OwnRealServers { .. }
             | Self::Asked { .. }
             | Self::Silence(_)
+            | Self::Migration(_)
             | Self::Retime { .. }
             | Self::DynamicQuorum(_)
             | Self::AutoQuorum

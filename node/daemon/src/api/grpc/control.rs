@@ -16,9 +16,10 @@ use leasehold_proto::control::{
     CompareClusterFileResponse, ConfirmRequest, CreateTokenRequest, CreateTokenResponse, Done,
     DrainRequest, EditRequest, EventsRequest, ExplainRequest, ExplainResponse, ExportRequest,
     ExportResponse, HistoryRequest, HistoryResponse, HostReportRequest, HostReportResponse,
-    KernelTableRequest, KernelTableResponse, ListCredentialsRequest, ListCredentialsResponse,
-    MoveRequest, OutlookRequest, OutlookResponse, OverrideRealServerRequest, OverruleRequest,
-    PauseRequest, PreflightRequest, PreflightResponse, RegisterCertificateRequest, ReloadRequest,
+    InspectHostRequest, InspectHostResponse, KernelTableRequest, KernelTableResponse,
+    ListCredentialsRequest, ListCredentialsResponse, MigrateRequest, MigrateResponse, MoveRequest,
+    OutlookRequest, OutlookResponse, OverrideRealServerRequest, OverruleRequest, PauseRequest,
+    PreflightRequest, PreflightResponse, RegisterCertificateRequest, ReloadRequest,
     RevokeCertificateRequest, RevokeTokenRequest, RollbackRequest, SendAlertRequest,
     SetQuorumRequest, SetTimingRequest, SilenceRequest, StatusRequest, StatusResponse,
     SurveyRequest, SurveyResponse, TestAlertsRequest, TestAlertsResponse, WatchRequest,
@@ -141,6 +142,20 @@ impl Control for ControlService {
 
     async fn preflight(&self, request: Request<PreflightRequest>) -> Reply<PreflightResponse> {
         self.serve_preflight(request).await
+    }
+
+    async fn migrate(&self, request: Request<MigrateRequest>) -> Reply<MigrateResponse> {
+        self.allow_preflight(&request)?;
+        let author = self.authors.of(&request, "").await?;
+        self.advance_migration(request.into_inner(), author).await
+    }
+
+    async fn inspect_host(
+        &self,
+        request: Request<InspectHostRequest>,
+    ) -> Reply<InspectHostResponse> {
+        self.allow_preflight(&request)?;
+        self.serve_inspection(request.get_ref().applied).await
     }
 
     async fn history(&self, request: Request<HistoryRequest>) -> Reply<HistoryResponse> {

@@ -10,7 +10,8 @@ use super::Daemon;
 use crate::director::health::summary;
 use crate::director::services::VirtualServers;
 use crate::director::{
-    after_fork, cloud, connectivity, handover, health, kernel, notify, services, tracking, vrrp,
+    after_fork, cloud, connectivity, handover, health, kernel, migration, notify, services,
+    tracking, vrrp,
 };
 use crate::support::paths;
 use crate::support::thread::{self, Thread};
@@ -31,6 +32,7 @@ impl Daemon {
         let reports = self.eligibility.clone();
         tokio::spawn(after_fork::announce(self.raft.clone(), reports, reannounce.0.clone()));
         self.start_tracking()?;
+        self.start_migration()?;
         self.start_cloud(data_dir)?;
         self.start_checks(server_changes.0)?;
         let services = self.start_services()?;
@@ -93,6 +95,18 @@ impl Daemon {
         let vrrp = thread::spawn("vrrp", move || vrrp::run(inputs))?;
         // The notify thread exits last: it reports STOP after the leases are closed.
         Ok(vec![("kernel", kernel), ("vrrp", vrrp), ("services", services), ("notify", notify)])
+    }
+
+    fn start_migration(&self) -> anyhow::Result<()> {
+        let inputs = migration::Inputs {
+            name: self.settings.name.clone(),
+            incarnation: self.settings.incarnation,
+            raft: self.raft.clone(),
+            state: self.state.clone(),
+            holding: self.channels.holding(),
+            report: self.report.clone(),
+        };
+        thread::spawn("migration", move || migration::run(inputs)).map(drop)
     }
 
     fn start_cloud(&self, data_dir: PathBuf) -> anyhow::Result<()> {

@@ -25,6 +25,7 @@ use leasehold_model::{
     Config, GroupId, NodeId, Overrides, RealName, VirtualServer, overridden_since,
 };
 use leasehold_node_core::member::OpenLeases;
+use leasehold_node_core::migration::CheckedConfig;
 use leasehold_raft::state::State;
 use tokio::sync::watch;
 
@@ -66,6 +67,7 @@ pub(crate) async fn run(inputs: Inputs) {
     let mut thread = Thread {
         node: inputs.node,
         checks: Checks::new(inputs.numbers, inputs.sources, inputs.sockets),
+        checked: CheckedConfig::default(),
         config: Arc::default(),
         overrides: Arc::default(),
         groups: Arc::default(),
@@ -102,6 +104,7 @@ pub(crate) async fn run(inputs: Inputs) {
 struct Thread {
     node: NodeId,
     checks: Checks,
+    checked: CheckedConfig,
     config: Arc<Config>,
     overrides: Arc<Overrides>,
     groups: Arc<BTreeMap<String, GroupId>>,
@@ -115,8 +118,9 @@ impl Thread {
         let overrides = std::mem::replace(&mut self.overrides, state.overrides.clone());
         // A newly admitted director gets its shares without any change of the configuration.
         let is_admitted = !state.shares.is_empty() && self.groups != state.groups_at(self.node);
-        if is_admitted || !Arc::ptr_eq(&self.config, &state.config) {
-            self.handle_config(state);
+        let config = self.checked.of(state);
+        if is_admitted || !Arc::ptr_eq(&self.config, &config) {
+            self.handle_config(state, config);
         }
         if overrides != self.overrides {
             let names: BTreeSet<_> = overridden_since(&self.overrides, &overrides).collect();
@@ -127,13 +131,13 @@ impl Thread {
     }
 
     /// Updates only the virtual servers that a new configuration affects.
-    fn handle_config(&mut self, state: &State) {
-        let mut names = state.config.affected_since(&self.config);
+    fn handle_config(&mut self, state: &State, config: Arc<Config>) {
+        let mut names = config.affected_since(&self.config);
         let groups = state.groups_at(self.node);
         if self.groups != groups {
-            names.extend(state.config.virtual_servers.iter().map(VirtualServer::key));
+            names.extend(config.virtual_servers.iter().map(VirtualServer::key));
         }
-        (self.config, self.groups) = (state.config.clone(), groups);
+        (self.config, self.groups) = (config, groups);
         let excerpt = self.config.excerpt(&names);
         let removed = names.iter().filter(|name| excerpt.virtual_servers.get(name).is_none());
         let removed = removed.cloned().collect();

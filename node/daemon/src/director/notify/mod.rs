@@ -183,8 +183,8 @@ impl NotifyThread {
                     // Only a new configuration matters here. Notifications about a lease are sent
                     // when the lease opens or closes on this director, not when the Raft log
                     // changes.
-                    let state = self.inputs.state.borrow_and_update();
-                    if Arc::ptr_eq(&state.config, &self.config) && !self.may_yield { continue }
+                    let config = self.inputs.state.borrow_and_update().config.clone();
+                    if Arc::ptr_eq(&config, &self.config) && !self.follows_log() { continue }
                 }
                 Ok(()) = self.inputs.claims.changed() => {}
                 changed = self.inputs.eligibility.changed() => {
@@ -221,6 +221,11 @@ impl NotifyThread {
             }
             self.update().await;
         }
+    }
+
+    /// Whether any log entry may change which units are left to keepalived.
+    fn follows_log(&self) -> bool {
+        self.may_yield || self.notifier.has_left_all()
     }
 
     /// Goes by the leases' deadlines, which are right even before the lease thread has closed them.
@@ -283,7 +288,7 @@ impl NotifyThread {
         let is_move =
             Arc::ptr_eq(&before, &self.config) && report == *old_report && state.shares.is_empty();
         let moved =
-            (is_move && !self.may_yield).then(|| moved_units(&state, old_epochs, &self.epochs));
+            (is_move && !self.follows_log()).then(|| moved_units(&state, old_epochs, &self.epochs));
         // A unit that this director never holds counts as deleted once its lease has gone.
         if let Some(units) = moved.filter(|units| !units.iter().any(|unit| unit.excludes(name))) {
             self.notifier.handle_some_facts(&Facts::of_units(units, name, &report, lease, held));

@@ -41,7 +41,8 @@ pub(crate) async fn probe(
     Ok(timeout(PREFLIGHT_CHECK_WITHIN, probed).await.context("probing the virtual servers")??)
 }
 
-fn failures(config: Config) -> BTreeMap<String, String> {
+/// The reason for each virtual server that this director could not serve. This blocks.
+pub(crate) fn failures(config: Config) -> BTreeMap<String, String> {
     let groups = Arc::new(config.instances.keys().cloned().zip((1..).map(GroupId)).collect());
     let state = State { config: Arc::new(config), groups, ..State::default() };
     let (mut probes, mut forwarding) = (ServiceProbes::default(), Forwarding::default());

@@ -9,7 +9,7 @@ mod events;
 mod files;
 mod last_results;
 pub(crate) mod preflight;
-mod processes;
+pub(super) mod processes;
 #[cfg(test)]
 mod rename_tests;
 mod scripts;
@@ -26,6 +26,7 @@ use leasehold_model::{
     BootNanos, Code, Config, Epoch, GroupId, NodeId, Revision, TrackFile, TrackProcess, Tracking,
 };
 use leasehold_node_core::carry_over::carry_over;
+use leasehold_node_core::migration::CheckedConfig;
 use leasehold_node_core::plan::changes_tracking;
 use leasehold_node_core::report::Fact;
 use leasehold_node_core::tracking::{
@@ -132,6 +133,7 @@ pub(crate) async fn run(inputs: Inputs) {
 #[derive(Default)]
 struct Tracker {
     name: String,
+    checked: CheckedConfig,
     config: Arc<Config>,
     revision: Revision,
     groups: Vec<(String, GroupId)>,
@@ -176,7 +178,7 @@ impl<Of: Default> Source<Of> {
 impl Tracker {
     fn reconcile(&mut self, state: &State, sender: &mpsc::Sender<Observed>) {
         self.revision = state.revision;
-        let config = &state.config;
+        let config = &self.checked.of(state);
         if Arc::ptr_eq(config, &self.config) {
             return;
         }

@@ -71,9 +71,7 @@ pub(super) fn scan(names: &Names, without: &BTreeSet<u32>) -> (Counts, BTreeSet<
     let mut counts: Counts = names.keys().map(|name| (name.clone(), 0)).collect();
     let mut pids = BTreeSet::new();
     let full = names.values().any(ProcessName::is_full);
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let all = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    for pid in all.filter(|pid| !without.contains(pid)) {
+    for pid in all_pids().filter(|pid| !without.contains(pid)) {
         let Some((comm, command)) = read_process(pid, full) else { continue };
         for (name, wanted) in names {
             if wanted.matches(&comm, &command) {
@@ -83,6 +81,17 @@ pub(super) fn scan(names: &Names, without: &BTreeSet<u32>) -> (Counts, BTreeSet<
         }
     }
     (counts, pids)
+}
+
+/// The running processes with this name.
+pub(crate) fn named(name: &str) -> impl Iterator<Item = u32> {
+    all_pids()
+        .filter(|pid| read_process(*pid, false).is_some_and(|(comm, _)| comm == name.as_bytes()))
+}
+
+fn all_pids() -> impl Iterator<Item = u32> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
 fn matches_any(pid: u32, names: &Names) -> bool {

@@ -12,7 +12,7 @@ use leasehold_node_core::alerts::{
     Attempt, Channel, FaultWatch, Message, Observation, Schedule, is_sender,
 };
 use leasehold_raft::clock::{boot_now, unix_ms};
-use leasehold_raft::state::{Alert, AlertLog, State};
+use leasehold_raft::state::{Alert, AlertLog, MigrationPhase, State};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -51,7 +51,9 @@ pub(crate) async fn run(control: ControlService, mut changes: Paced<Arc<State>>)
         if control.delivery.handle_settings(settings) {
             task.schedules.values_mut().for_each(Schedule::retry_now);
         }
-        let channels = Channel::all(settings);
+        let mut channels = Channel::all(settings);
+        // The addresses are keepalived's, and a rehearsal sends no mail.
+        channels.retain(|_, _| state.migration_phase() != Some(&MigrationPhase::Rehearsal));
         if !channels.is_empty() {
             task.poll(&state, &channels).await;
         }

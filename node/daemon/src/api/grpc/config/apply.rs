@@ -15,7 +15,7 @@ use std::time::Duration;
 use leasehold_model::{Config, Revision};
 use leasehold_node_core::cluster_file::Settings;
 use leasehold_proto::control::ApplyResponse;
-use leasehold_raft::state::Command;
+use leasehold_raft::state::{Command, MigrationChange};
 use tonic::Status;
 
 use super::commit::{Additions, Proposal};
@@ -48,6 +48,7 @@ pub(crate) struct ClusterChange {
     pub(super) dry_run: bool,
     pub(super) preflight: bool,
     pub(super) keep_serving: bool,
+    pub(super) rehearse: bool,
     pub(super) confirm_within_ms: Option<u64>,
 }
 
@@ -72,6 +73,11 @@ impl ControlService {
             validate::locally(config, &self.state(), change.allow_empty)?;
         }
         change.confirm_within_ms.map(confirm::check_time).transpose()?;
+        if change.rehearse {
+            let is_tried = change.dry_run || change.keep_serving;
+            refuse_if(is_tried.then(|| "rehearse excludes dry_run and keep_serving".to_owned()))?;
+            check_supported(&self.state(), &Command::Migration(MigrationChange::Begin))?;
+        }
         let has_settings = !change.settings().differing_from(self.settings()).is_empty();
         if has_settings || change.config.is_none() || change.confirm_within_ms.is_some() {
             self.require_upgraded_cluster()?;
@@ -122,7 +128,10 @@ impl ControlService {
         }
         let config = Config::clone(change.config.as_ref().unwrap_or(&state.config));
         refuse_if(self.validate_in_cluster(&config).await)?;
-        let settings = self.commands_for(change.settings(), &change.author).await?;
+        let mut settings = self.commands_for(change.settings(), &change.author).await?;
+        if change.rehearse {
+            settings.insert(0, Command::Migration(MigrationChange::Begin));
+        }
         if !settings.is_empty() && confirm_within_ms.is_some() {
             return Err(Status::failed_precondition(
                 "the file changes the timing or the quorum, which a rollback would not restore; \

@@ -37,7 +37,7 @@ pub(super) struct Proposal {
 /// What takes effect in the same log entry as the configuration.
 #[derive(Default)]
 pub(super) struct Additions {
-    /// The commands that change the timing and the quorum.
+    /// The commands that begin a rehearsal, and change the timing and the quorum.
     pub(super) settings: Vec<Command>,
     /// What those commands expect to replace.
     pub(super) if_settings: Settings,

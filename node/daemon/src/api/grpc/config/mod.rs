@@ -8,6 +8,7 @@ pub mod edit;
 pub(crate) mod file;
 mod history;
 mod listed_members;
+mod migration;
 mod parse;
 pub mod plan;
 mod preflight;

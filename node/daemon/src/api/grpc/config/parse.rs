@@ -43,6 +43,7 @@ impl ControlService {
             dry_run: request.dry_run,
             preflight: request.preflight,
             keep_serving: request.keep_serving,
+            rehearse: request.rehearse,
             confirm_within_ms: request.confirm_within_ms,
         })
     }
@@ -61,6 +62,7 @@ impl ClusterChange {
             dry_run: self.dry_run,
             preflight: self.preflight,
             keep_serving: self.keep_serving,
+            rehearse: self.rehearse,
             confirm_within_ms: self.confirm_within_ms,
             ..ApplyRequest::default()
         }

@@ -57,7 +57,8 @@ impl ControlService {
     ) -> Result<(AllFindings, Vec<String>), Status> {
         let (mut all, mut warnings) = (AllFindings::new(), Vec::new());
         let changes = config.changes_since(&state.config);
-        if changes.is_empty() {
+        // A rehearsal serves nothing, and must run no script that is not allowed.
+        if changes.is_empty() || state.is_rehearsing() {
             return Ok((all, warnings));
         }
         let (changes, mut calls) = (&json(&changes)?, Vec::new());
@@ -135,8 +136,8 @@ impl ControlService {
         Ok(Response::new(PreflightResponse { findings: json(&found)? }))
     }
 
-    async fn try_here(&self, config: &Config) -> anyhow::Result<Findings> {
-        let current = Current {
+    pub(super) fn current_results(&self) -> Current {
+        Current {
             name: self.view.name.clone(),
             state: self.state(),
             report: self.view.eligibility.borrow().clone(),
@@ -144,7 +145,11 @@ impl ControlService {
             health: self.view.health.borrow().clone(),
             sources: self.sources.clone(),
             pace: self.pace.clone(),
-        };
+        }
+    }
+
+    async fn try_here(&self, config: &Config) -> anyhow::Result<Findings> {
+        let current = self.current_results();
         let found = timeout(PREFLIGHT_WITHIN, Box::pin(preflight::run(current, config))).await;
         found.ok().context("it took too long")?
     }

@@ -2,6 +2,7 @@
 
 use leasehold_model::{Config, Role};
 use leasehold_node_config::{Diagnostic, document};
+use leasehold_node_core::migration;
 use leasehold_raft::state::{MESSAGE_MAX, State};
 use tonic::Status;
 
@@ -83,7 +84,10 @@ impl ControlService {
         warnings.extend(overrides::ended(config, &state.overrides));
         let reports = self.view.governor.reports();
         let report = |node| reports.get(node).map(|report| &report.eligibility);
-        warnings.extend(addresses::warn(config, &state, report));
+        match migration::condition(&state) {
+            Some(found) => warnings.push(format!("{}; {}", found.reason, found.code.remedy())),
+            None => warnings.extend(addresses::warn(config, &state, report)),
+        }
         warnings.extend(interfaces::warn(config, &state, report));
         warnings.extend(own_real_servers::warn(config, &state, report));
         warnings

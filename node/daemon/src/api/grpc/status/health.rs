@@ -8,7 +8,7 @@ use leasehold_node_core::events::NoQuorum;
 use leasehold_node_core::forks::loss_condition;
 use leasehold_node_core::placement::FailoverPreview;
 use leasehold_node_core::timers::JOINS_WITHIN;
-use leasehold_node_core::votes;
+use leasehold_node_core::{migration, votes};
 use leasehold_raft::clock::unix_ms;
 
 use super::presence::Presence;
@@ -65,7 +65,9 @@ impl View {
         for (instance, notice) in flapping(&presence.state, ttl, unix_ms()) {
             found.add(None, [instance], notice);
         }
-        if let Some(notice) = votes::risk(&presence.state) {
+        for notice in
+            votes::risk(&presence.state).into_iter().chain(migration::condition(&presence.state))
+        {
             found.add(None, [], notice);
         }
         if presence.no_quorum.is_none() || presence.liveness.has_quorum {

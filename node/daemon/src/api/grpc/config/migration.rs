@@ -1,0 +1,164 @@
+//! The `Migrate` call, and both ends of `InspectHost`. Any director can judge a rehearsal, since it
+//! asks the others itself.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, anyhow, ensure};
+use futures::future::join_all;
+use leasehold_model::{NodeId, Role};
+use leasehold_node_core::migration::{CheckedConfig, Inspection, Inspections, Report, judge};
+use leasehold_node_core::timers::{PREFLIGHT_CHECK_WITHIN, PREFLIGHT_WITHIN};
+use leasehold_node_core::tracking::tracked_items;
+use leasehold_proto::control::migrate_request::Action;
+use leasehold_proto::control::{
+    InspectHostRequest, InspectHostResponse, MigrateRequest, MigrateResponse,
+};
+use leasehold_raft::state::{Command, MigrationChange, MigrationPhase, NO_REHEARSAL, Note, State};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Response, Status};
+
+use crate::api::grpc::Reply;
+use crate::api::grpc::control::ControlService;
+use crate::api::grpc::errors::internal;
+use crate::api::grpc::forwarding::upload::json;
+use crate::api::grpc::wait::{COMPLETION_TIMEOUT, POLL_INTERVAL};
+use crate::director::migration::inspect;
+
+const TAKEN_OVER: &str = "Leasehold has taken over already; to go back, run `systemctl disable --now \
+    leasehold` and `leasehold close --all` on every director, and only then start keepalived";
+
+impl ControlService {
+    pub(crate) async fn advance_migration(
+        &self,
+        request: MigrateRequest,
+        author: String,
+    ) -> Reply<MigrateResponse> {
+        if request.action() != Action::Progress {
+            self.catch_up().await?;
+        }
+        let state = self.state();
+        let change = match (request.action(), state.migration_phase()) {
+            (Action::Judge, Some(MigrationPhase::Rehearsal)) => {
+                let (inspections, unreachable) = self.inspect_members(&state).await;
+                return respond(&judge(&state, &inspections, &unreachable).0);
+            }
+            (Action::Switch, Some(MigrationPhase::Rehearsal)) => {
+                self.arming(&state, &request).await?
+            }
+            (Action::Progress | Action::Judge, _) | (Action::Switch, Some(_)) => {
+                return respond(&Report::of(&state));
+            }
+            (Action::Forget, _) => MigrationChange::Forget,
+            (_, None) => return Err(Status::failed_precondition(NO_REHEARSAL)),
+            _ if !state.is_rehearsing() => return Err(Status::failed_precondition(TAKEN_OVER)),
+            (Action::AllowScripts, _) => {
+                MigrationChange::AllowScripts(request.scripts.into_iter().collect())
+            }
+            (Action::Cancel, Some(MigrationPhase::Switch(switch))) => MigrationChange::GiveUp {
+                switch: switch.index,
+                why: format!("{author} cancelled it"),
+            },
+            (Action::Cancel, _) => {
+                let message = "the rehearsal was cancelled".to_owned();
+                MigrationChange::Cancel(Note { author: author.clone(), message, bytes: 0 })
+            }
+        };
+        let index = self.propose_for(&author, Command::Migration(change)).await?.index;
+        self.reaches_state(COMPLETION_TIMEOUT, |state| state.applied >= index).await;
+        respond(&Report::of(&self.state()))
+    }
+
+    /// The change that arms the switch, if the rehearsal passes now.
+    async fn arming(
+        &self,
+        state: &State,
+        request: &MigrateRequest,
+    ) -> Result<MigrationChange, Status> {
+        let (inspections, unreachable) = self.inspect_members(state).await;
+        let (report, mut plan) = judge(state, &inspections, &unreachable);
+        plan.by_hand = request.by_hand;
+        let refusal = report.refusal(request.ignore_failing_checks).or_else(|| {
+            let (node, _) = inspections.iter().find(|(_, own)| !plan.by_hand && own.needs_operator())?;
+            Some(format!(
+                "{} can't stop its keepalived with systemctl; run `leasehold migrate switch --by-hand`",
+                state.name_of(*node)
+            ))
+        });
+        match refusal {
+            Some(why) => {
+                Err(Status::failed_precondition(format!("nothing was switched: {why:.2000}")))
+            }
+            None => Ok(MigrationChange::Arm { revision: state.revision, plan }),
+        }
+    }
+
+    async fn inspect_members(&self, state: &State) -> (Inspections, BTreeMap<NodeId, String>) {
+        let calls = state.members.keys().map(|node| async move {
+            let limit = PREFLIGHT_CHECK_WITHIN + PREFLIGHT_WITHIN;
+            let found = timeout(limit, self.inspect_member(state, *node)).await;
+            (*node, found.unwrap_or_else(|_| Err(anyhow!("it did not answer in time"))))
+        });
+        let (mut inspections, mut unreachable) = (Inspections::new(), BTreeMap::new());
+        for (node, found) in join_all(calls).await {
+            match found {
+                Ok(found) => inspections.extend(found.map(|found| (node, found))),
+                Err(error) => drop(unreachable.insert(node, format!("{error:#}"))),
+            }
+        }
+        (inspections, unreachable)
+    }
+
+    /// `None` for a witness, which only has to answer.
+    async fn inspect_member(
+        &self,
+        state: &State,
+        node: NodeId,
+    ) -> anyhow::Result<Option<Inspection>> {
+        if node == self.view.node {
+            return self.inspect_here(state.applied).await.map(Some);
+        }
+        let member = &state.members[&node];
+        let mut client =
+            self.peers.connect(node, &member.address).await.context("it is unreachable")?;
+        if member.role == Role::Witness {
+            return Ok(None);
+        }
+        let answer = client.inspect_host(InspectHostRequest { applied: state.applied }).await;
+        let answer = answer.map_err(|status| anyhow!("{}", status.message()))?;
+        Ok(serde_json::from_slice(&answer.get_ref().json)?)
+    }
+
+    pub(crate) async fn serve_inspection(&self, applied: u64) -> Reply<InspectHostResponse> {
+        let found = self.inspect_here(applied).await;
+        let found = found.map_err(|why| Status::failed_precondition(format!("{why:#}")))?;
+        Ok(Response::new(InspectHostResponse { json: json(&found)? }))
+    }
+
+    async fn inspect_here(&self, applied: u64) -> anyhow::Result<Inspection> {
+        let until = Instant::now() + PREFLIGHT_CHECK_WITHIN;
+        while !self.has_checked(applied) {
+            ensure!(Instant::now() < until, "its checks have no results yet");
+            sleep(POLL_INTERVAL).await;
+        }
+        let mut found = Box::pin(inspect(self.current_results())).await?;
+        found.report = self.view.eligibility.borrow().clone();
+        Ok(found)
+    }
+
+    /// Whether the running checks have results for the entry `applied`, so that the takeover will not
+    /// wait for them.
+    fn has_checked(&self, applied: u64) -> bool {
+        let state = self.state();
+        let items = tracked_items(&CheckedConfig::default().of(&state), &self.view.name);
+        let report = self.view.eligibility.borrow().clone();
+        state.applied >= applied
+            && self.tracked.borrow().are_complete(&items)
+            && report.tracked >= Some(state.revision)
+            && !report.probes_other_clusters(state.revision)
+            && report.ways.is_none_or(|ways| ways.revision >= state.revision && !ways.looking)
+    }
+}
+
+fn respond(report: &Report) -> Reply<MigrateResponse> {
+    Ok(Response::new(MigrateResponse { json: serde_json::to_string(report).map_err(internal)? }))
+}

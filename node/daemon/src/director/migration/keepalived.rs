@@ -1,0 +1,80 @@
+//! Finds keepalived on this host, and controls its systemd unit.
+
+use std::collections::BTreeSet;
+use std::fs::read_link;
+use std::path::Path;
+use std::process::Stdio;
+
+use anyhow::{Context, ensure};
+use leasehold_dataplane::address::Addresses;
+use leasehold_dataplane::ipvs::{self, Ipvs};
+use leasehold_dataplane::links;
+use leasehold_dataplane::plan::Macvlan;
+use leasehold_dataplane::service::Key;
+use leasehold_model::Config;
+use leasehold_node_core::migration::Keepalived;
+use leasehold_node_core::timers::KEEPALIVED_EXITS_WITHIN;
+use tokio::process::Command;
+use tokio::time::timeout;
+
+use crate::director::tracking::processes;
+
+const NAME: &str = "keepalived";
+
+/// Whether a keepalived runs in this network namespace.
+pub(super) fn runs() -> bool {
+    let own = read_link("/proc/self/ns/net").ok();
+    processes::named(NAME).any(|pid| read_link(format!("/proc/{pid}/ns/net")).ok() == own)
+}
+
+pub(super) async fn observe(
+    config: &Config,
+    director: &str,
+    addresses: &Addresses,
+) -> anyhow::Result<Keepalived> {
+    let runs = runs();
+    let (links, bound) = (links::list(addresses.handle()).await?, addresses.read().await?);
+    let bound = BTreeSet::from_iter(bound.iter().map(|entry| (entry.address, &*entry.interface)));
+    let mut vips = BTreeSet::new();
+    for (name, instance) in &config.instances {
+        let macvlan = Macvlan::of(instance, director)
+            .and_then(|own| links.iter().find(|(_, link)| link.is_like(&own, &links)));
+        // The interface counts: a director that is a real server too has the VIP on lo.
+        let here = instance.vips().filter(|vip| {
+            bound.contains(&(vip.address, instance.interface_of(vip, director)))
+                || macvlan.is_some_and(|(name, _)| bound.contains(&(vip.address, name)))
+        });
+        vips.extend(here.map(|vip| (name.clone(), vip.address)));
+    }
+    Ok(Keepalived { runs, vips, has_services: has_services(config)? })
+}
+
+fn has_services(config: &Config) -> anyhow::Result<bool> {
+    if config.virtual_servers.is_empty() || !Path::new("/proc/net/ip_vs").exists() {
+        return Ok(false);
+    }
+    let services = Ipvs::open()?.client().services()?;
+    let keys = BTreeSet::from_iter(services.iter().map(|status| ipvs::key(status.service.id)));
+    Ok(config.virtual_servers.iter().any(|server| {
+        let mut all = config.service_matches(server).into_iter();
+        all.any(|service| keys.contains(&Key::new(service, server)))
+    }))
+}
+
+/// Runs `systemctl VERB keepalived`.
+pub(super) async fn systemctl(verb: &str) -> anyhow::Result<()> {
+    let shown = format!("`systemctl {verb} {NAME}`");
+    let mut command = Command::new("systemctl");
+    command.args(verb.split(' ')).arg(NAME).env_remove("NOTIFY_SOCKET");
+    let output = command.stdin(Stdio::null()).kill_on_drop(true).output();
+    let output = timeout(KEEPALIVED_EXITS_WITHIN, output).await.ok();
+    let output = output.with_context(|| format!("{shown} did not end in time"))?;
+    let output = output.with_context(|| format!("{shown} can't be run"))?;
+    let (errors, status) = (String::from_utf8_lossy(&output.stderr), output.status.to_string());
+    ensure!(
+        output.status.success(),
+        "{shown} failed: {:.200}",
+        errors.lines().last().unwrap_or(&status)
+    );
+    Ok(())
+}

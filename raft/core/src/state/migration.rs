@@ -1,0 +1,286 @@
+//! A migration from keepalived.
+//!
+//! Until the takeover, the configuration has no groups. So no lease can be granted, and no VIP is
+//! fenced. The entry in which the last keepalived lets go creates the groups, and grants them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, LazyLock};
+
+use leasehold_model::{Cause, Config, Epoch, ForeignMaster, NodeId, Revision, Role};
+use serde::{Deserialize, Serialize};
+
+use super::{Command, Note, Outcome, State};
+
+/// The refusal of a command that needs a rehearsal.
+pub const NO_REHEARSAL: &str =
+    "no rehearsal is running; start it with `leasehold migrate NODE=FILE NODE=FILE`";
+
+const SWITCHING: &str = "the switch from keepalived is under way; see `leasehold migrate status`";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Migration {
+    pub phase: MigrationPhase,
+    /// The command lines of the checks that may run beside keepalived.
+    pub allowed_scripts: BTreeSet<String>,
+    /// Why the latest switch was given up.
+    pub failure: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MigrationPhase {
+    /// keepalived serves, and the directors only run their checks.
+    #[default]
+    Rehearsal,
+    Switch(Switch),
+    /// The switch was given up, and these directors have yet to start keepalived again.
+    Restore(BTreeSet<NodeId>),
+    /// The leases are granted. These directors hold their notifications back until their keepalived
+    /// has exited, because its last scripts may stop what theirs would start.
+    Takeover(BTreeSet<NodeId>),
+    /// A keepalived that runs on a director is a fault.
+    Done,
+}
+
+/// What the rehearsal found when the operator armed the switch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SwitchPlan {
+    /// The director that has the VIPs of each sync group or lone instance.
+    pub masters: BTreeMap<String, NodeId>,
+    /// The directors that see a keepalived process.
+    pub running: BTreeSet<NodeId>,
+    /// The operator stops keepalived, and the directors only watch.
+    pub by_hand: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Switch {
+    /// The entry that armed it. Late progress of an earlier switch names another entry.
+    pub index: u64,
+    pub plan: SwitchPlan,
+    pub stages: BTreeMap<NodeId, SwitchStage>,
+}
+
+/// How far a director has got with its keepalived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SwitchStage {
+    Enabled,
+    Disabled,
+    Released,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MigrationChange {
+    Begin,
+    AllowScripts(BTreeSet<String>),
+    Arm {
+        revision: Revision,
+        plan: SwitchPlan,
+    },
+    Progress {
+        switch: u64,
+        node: NodeId,
+        stage: SwitchStage,
+    },
+    GiveUp {
+        switch: u64,
+        why: String,
+    },
+    Restored(NodeId),
+    TookOver(BTreeSet<NodeId>),
+    /// Ends a rehearsal, and removes its configuration.
+    Cancel(Note),
+    /// Ends [`MigrationPhase::Done`].
+    Forget,
+}
+
+impl Switch {
+    #[must_use]
+    pub fn is_master(&self, node: NodeId) -> bool {
+        self.plan.masters.values().any(|master| *master == node)
+    }
+
+    /// The directors whose turn it is. First all disable keepalived, which is slow. Then the backups
+    /// stop it, or they would take over. Then the masters stop it together.
+    #[must_use]
+    pub fn due(&self) -> BTreeSet<NodeId> {
+        let pending = self.stages.iter().filter(|(_, stage)| **stage != SwitchStage::Released);
+        let turns = pending.map(|(node, stage)| {
+            ((*stage, *stage == SwitchStage::Disabled && self.is_master(*node)), *node)
+        });
+        let first = turns.clone().map(|(turn, _)| turn).min();
+        turns.filter(|(turn, _)| Some(*turn) == first).map(|(_, node)| node).collect()
+    }
+}
+
+impl State {
+    #[must_use]
+    pub fn migration_phase(&self) -> Option<&MigrationPhase> {
+        self.migration.as_ref().map(|migration| &migration.phase)
+    }
+
+    /// Whether the VIPs of the configuration still belong to keepalived.
+    #[must_use]
+    pub fn is_rehearsing(&self) -> bool {
+        use MigrationPhase::{Rehearsal, Restore, Switch};
+        matches!(self.migration_phase(), Some(Rehearsal | Switch(_) | Restore(_)))
+    }
+
+    /// Whether `director` leaves notify scripts, FIFOs and mail to keepalived.
+    #[must_use]
+    pub fn holds_notifications_back(&self, director: &str) -> bool {
+        let Some(MigrationPhase::Takeover(waiting)) = self.migration_phase() else {
+            return self.is_rehearsing();
+        };
+        self.node_named(director).is_some_and(|(node, _)| waiting.contains(&node))
+    }
+
+    pub(super) fn without_config(&self) -> Arc<Self> {
+        // Readers notice a change of the configuration by its pointer.
+        static EMPTY: LazyLock<Arc<Config>> = LazyLock::new(Arc::default);
+        Arc::new(Self { config: EMPTY.clone(), ..self.clone() })
+    }
+
+    /// The state that a switch would lead to.
+    #[must_use]
+    pub fn after_switch(&self, plan: &SwitchPlan) -> Self {
+        let mut after = Self { applied: self.applied + 1, ..self.clone() };
+        after.take_over(0, plan);
+        after
+    }
+
+    /// Why a migration does not allow `config` now.
+    pub(super) fn refusal_during_migration(&self, config: &Config) -> Option<String> {
+        if let MigrationPhase::Switch(_) = self.migration_phase()? {
+            return Some(SWITCHING.to_owned());
+        }
+        let (name, _) = config.instances.iter().find(|(_, instance)| {
+            let yields = instance.adverts.foreign_master == ForeignMaster::Yield;
+            self.is_rehearsing() && (instance.shared || instance.cloud.is_some() || yields)
+        })?;
+        Some(format!(
+            "instance {name}: shared, cloud and foreign_master can't be rehearsed; set them after \
+             `leasehold migrate switch`"
+        ))
+    }
+
+    pub(super) fn change_migration(&mut self, at: u64, change: &MigrationChange) -> Outcome {
+        use MigrationChange as Change;
+        use MigrationPhase as Phase;
+        let refuse = |why: &str| Outcome::Refused(why.to_owned());
+        let is_rehearsing = self.is_rehearsing();
+        match (change, self.migration_phase().cloned()) {
+            (Change::Begin, _) if is_rehearsing => {}
+            (Change::Begin, _) if !self.config.instances.is_empty() => {
+                return refuse(
+                    "this cluster has instances already, and a rehearsal covers the whole \
+                     configuration; add keepalived's instances with foreign_master = \"yield\"",
+                );
+            }
+            (Change::Begin, _) => self.migration = Some(Arc::default()),
+            (Change::AllowScripts(scripts), _) if is_rehearsing => {
+                self.migration_mut().allowed_scripts.extend(scripts.iter().cloned());
+            }
+            (Change::Arm { revision, plan }, Some(Phase::Rehearsal)) => {
+                return self.conflict(Some(*revision)).unwrap_or_else(|| self.arm(plan));
+            }
+            (Change::Progress { switch: index, node, stage }, Some(Phase::Switch(mut switch)))
+                if *index == switch.index =>
+            {
+                switch.stages.entry(*node).and_modify(|known| *known = (*known).max(*stage));
+                match switch.due().is_empty() {
+                    true => self.take_over(at, &switch.plan),
+                    false => self.enter(Phase::Switch(switch)),
+                }
+            }
+            (Change::GiveUp { switch: index, why }, Some(Phase::Switch(switch)))
+                if *index == switch.index =>
+            {
+                let SwitchPlan { running, by_hand, .. } = switch.plan;
+                self.migration_mut().failure = Some(why.clone());
+                self.enter(if by_hand { Phase::Rehearsal } else { Phase::Restore(running) });
+            }
+            (Change::Restored(node), Some(Phase::Restore(waiting))) => {
+                self.enter(Phase::Restore(&waiting - &[*node].into()));
+            }
+            (Change::TookOver(nodes), Some(Phase::Takeover(waiting))) => {
+                self.enter(Phase::Takeover(&waiting - nodes));
+            }
+            (Change::Cancel(note), Some(Phase::Rehearsal | Phase::Restore(_))) => {
+                (self.migration, self.unconfirmed) = (None, None);
+                return self.apply_config(self.applied, at, &Arc::default(), Some(note), None);
+            }
+            (Change::Forget, None | Some(Phase::Done)) => self.migration = None,
+            (Change::Forget, _) => {
+                return refuse("the migration is not finished; see `leasehold migrate status`");
+            }
+            (Change::AllowScripts(_) | Change::Arm { .. } | Change::Cancel(_), phase) => {
+                return refuse(if phase.is_some() { SWITCHING } else { NO_REHEARSAL });
+            }
+            (Change::Progress { .. } | Change::GiveUp { .. }, _)
+            | (Change::Restored(_) | Change::TookOver(_), _) => return Outcome::Stale,
+        }
+        Outcome::Done
+    }
+
+    /// Drops the progress of a switch, which names the nodes of a lost cluster.
+    pub(super) fn settle_migration(&mut self) {
+        if self.is_rehearsing() {
+            self.enter(MigrationPhase::Rehearsal);
+        } else if self.migration.is_some() {
+            self.enter(MigrationPhase::Done);
+        }
+    }
+
+    fn arm(&mut self, plan: &SwitchPlan) -> Outcome {
+        if let Some(why) = self.refusal_while_unconfirmed() {
+            return Outcome::Refused(why);
+        }
+        let stage = |node| match plan.running.contains(&node) && !plan.by_hand {
+            true => (node, SwitchStage::Enabled),
+            false => (node, SwitchStage::Disabled),
+        };
+        let stages = self.director_ids().map(stage).collect();
+        self.enter(MigrationPhase::Switch(Switch {
+            index: self.applied,
+            plan: plan.clone(),
+            stages,
+        }));
+        self.migration_mut().failure = None;
+        Outcome::Done
+    }
+
+    fn take_over(&mut self, at: u64, plan: &SwitchPlan) {
+        self.migration = Some(Arc::default());
+        self.enter(MigrationPhase::Takeover(self.director_ids().collect()));
+        self.reconcile_groups(self.applied, at, &self.config.clone());
+        let grants = self.units().filter_map(|(unit, group, _)| {
+            let holder = *plan.masters.get(unit.name)?;
+            Some(Command::Grant { group, holder, replaces: Epoch(0), cause: Cause::Created })
+        });
+        let grants = Command::Leases { changes: grants.collect() };
+        let before = self.event_context(&grants);
+        self.change(self.applied, at, &grants);
+        self.record_events(at, before, true);
+    }
+
+    /// Skips a phase that waits for nobody.
+    fn enter(&mut self, phase: MigrationPhase) {
+        use MigrationPhase::{Done, Rehearsal, Restore, Switch, Takeover};
+        self.migration_mut().phase = match phase {
+            Restore(waiting) if waiting.is_empty() => Rehearsal,
+            Takeover(waiting) if waiting.is_empty() => Done,
+            Rehearsal | Switch(_) | Restore(_) | Takeover(_) | Done => phase,
+        };
+    }
+
+    fn migration_mut(&mut self) -> &mut Migration {
+        Arc::make_mut(self.migration.get_or_insert_default())
+    }
+
+    fn director_ids(&self) -> impl Iterator<Item = NodeId> {
+        self.members.keys().copied().filter(|node| self.role_of(*node) == Some(Role::Director))
+    }
+}
