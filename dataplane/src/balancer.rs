@@ -58,6 +58,8 @@ pub struct PassResult {
     pub loads: Loads,
     /// The kernel has persistent services that are not ours.
     pub others_persist: bool,
+    /// IPVS has any services that are not ours.
+    pub has_others: bool,
 }
 
 /// Removes the services and the sync daemon that a dead daemon listed in its [`ServiceRecord`].

@@ -11,7 +11,8 @@ use leasehold_dataplane_core::service::{Flow, Key, Loads, Table, unservable};
 use leasehold_model::Protocol;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 use netlink_packet_netfilter::conntrack::{
-    ConntrackAttribute, ConntrackMessage, IPTuple, ProtoInfo, ProtoInfoTCP, ProtoTuple, Tuple,
+    ConntrackAttribute, ConntrackMessage, IPTuple, ProtoInfo, ProtoInfoTCP, ProtoTuple, Status,
+    Tuple,
 };
 use netlink_packet_netfilter::{
     NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily,
@@ -106,6 +107,9 @@ fn search(table: &watch::Receiver<Table>, before: &Table) -> io::Result<Loads> {
         };
         let Some(flow) = flow(&entry) else { return Ok(()) };
         if let Some(server) = flow.real_server(&table.borrow()) {
+            if entry.iter().any(has_reply) {
+                loads.replied.insert(server.0);
+            }
             let load = loads.by_server.entry(server).or_default();
             if entry.iter().any(is_established) {
                 load.active += 1;
@@ -124,6 +128,10 @@ fn search(table: &watch::Receiver<Table>, before: &Table) -> io::Result<Loads> {
         }
     })?;
     Ok(loads)
+}
+
+fn has_reply(attribute: &ConntrackAttribute) -> bool {
+    matches!(attribute, ConntrackAttribute::CtaStatus(status) if status.contains(Status::SeenReply))
 }
 
 fn is_established(attribute: &ConntrackAttribute) -> bool {

@@ -1,50 +1,43 @@
-//! Detects firewalls that drop forwarded packets: nftables base chains on the forward hook with a
-//! drop policy. This covers `iptables` too, except `iptables-legacy`.
+//! Detects firewalld, and firewalls that drop forwarded packets: nftables base chains on the forward
+//! hook with a drop policy. This covers `iptables` too, except `iptables-legacy`.
 
-use std::fmt;
 use std::io;
+use std::path::Path;
 
 use leasehold_model::Family;
 use netlink_packet_core::NLM_F_DUMP;
 use netlink_packet_netfilter::nftables::{
-    ChainAttribute, ChainMessage, Hook, InetHookNumber, NfTablesMessage,
+    ChainAttribute, ChainMessage, Hook, InetHookNumber, NfTablesMessage, TableAttribute,
+    TableMessage,
 };
 use netlink_packet_netfilter::{NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
 
 use crate::netfilter::{ask_nftables, ruleset_generation};
+
+pub use leasehold_dataplane_core::firewall::{
+    Dropping, FirewalldEffect, Manager, SET_CONNTRACK, nat_servers,
+};
 
 const TRIES: usize = 5;
 
 /// `NF_DROP`.
 const DROP: ChainAttribute = ChainAttribute::Policy(0);
 
-/// A forward chain whose policy drops every packet that its rules do not accept.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Dropping {
-    /// `None`: both IPv4 and IPv6.
-    pub family: Option<Family>,
-    pub table: String,
-    pub chain: String,
-    /// The chain has no rules, so it drops every packet.
-    pub all: bool,
-}
-
-impl Dropping {
-    #[must_use]
-    pub fn concerns(&self, family: Family) -> bool {
-        self.family.is_none_or(|own| own == family)
+/// Whether firewalld has rules in nftables. `false` if the tables can't be read.
+#[must_use]
+pub fn has_firewalld() -> bool {
+    // firewalld needs conntrack. Without it, do not make the kernel load nftables just to answer.
+    if !Path::new("/proc/sys/net/netfilter/nf_conntrack_max").exists() {
+        return false;
     }
-}
-
-impl fmt::Display for Dropping {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let family = match self.family {
-            None => "inet",
-            Some(Family::Inet) => "ip",
-            Some(Family::Inet6) => "ip6",
+    let ask = NfTablesMessage::GetTable(TableMessage { attributes: Vec::new() });
+    let name = TableAttribute::Name("firewalld".to_owned());
+    ask_nftables(ask, NLM_F_DUMP).unwrap_or_default().into_iter().any(|reply| {
+        let NetfilterMessageInner::NfTables(NfTablesMessage::NewTable(table)) = reply.inner else {
+            return false;
         };
-        write!(f, "chain {} of nftables table {family} {}", self.chain, self.table)
-    }
+        table.attributes.contains(&name)
+    })
 }
 
 /// The firewall of this network namespace. Its chains are read again only after a change.
@@ -77,15 +70,28 @@ impl Firewall {
                 return Ok(self.dropping.clone());
             }
             let ask = NfTablesMessage::GetChain(ChainMessage { attributes: Vec::new() });
-            let chains = ask_nftables(ask, NLM_F_DUMP)?.into_iter();
-            (self.generation, self.dropping) = (generation, chains.filter_map(dropping).collect());
+            let chains = ask_nftables(ask, NLM_F_DUMP)?.into_iter().filter_map(chain);
+            (self.generation, self.dropping) = (generation, dropping(&Vec::from_iter(chains)));
         }
         Err(io::Error::other("the nftables rules kept changing while they were read"))
     }
 }
 
+/// Picks the chains that drop, and gives each the manager of its table.
+fn dropping(chains: &[(Dropping, bool)]) -> Vec<Dropping> {
+    let with_manager = |(own, _): &(Dropping, bool)| {
+        let of_table = chains
+            .iter()
+            .filter(|(other, _)| other.family == own.family && other.table == own.table);
+        let manager = of_table.filter_map(|(other, _)| Manager::of_chain(&other.chain)).max();
+        Dropping { manager, ..own.clone() }
+    };
+    chains.iter().filter(|(_, drops)| *drops).map(with_manager).collect()
+}
+
+/// A chain, and whether it drops forwarded packets by policy.
 #[expect(clippy::wildcard_enum_match_arm, reason = "few families and attributes matter")]
-fn dropping(message: NetfilterMessage) -> Option<Dropping> {
+fn chain(message: NetfilterMessage) -> Option<(Dropping, bool)> {
     let family = match message.header.family {
         NetfilterProtoFamily::Inet => None,
         NetfilterProtoFamily::IPv4 => Some(Family::Inet),
@@ -107,5 +113,5 @@ fn dropping(message: NetfilterMessage) -> Option<Dropping> {
             _ => {}
         }
     }
-    (drops && forwards).then_some(Dropping { family, table: table?, chain: chain?, all })
+    Some((Dropping { family, table: table?, chain: chain?, all, manager: None }, drops && forwards))
 }

@@ -59,6 +59,7 @@ impl Ipvs {
         self.try_timeouts(desired.timeouts);
         let there = self.client.services()?;
         let is_other = |key: &Key| !desired.table.contains_key(key) && !desired.owned.contains(key);
+        let has_others = there.iter().any(|status| is_other(&key(status.service.id)));
         let others_persist = there.iter().any(|status| {
             status.service.persistence.is_some() && is_other(&key(status.service.id))
         });
@@ -83,8 +84,8 @@ impl Ipvs {
         let by_server = before.iter().flat_map(|(key, service)| {
             service.servers.iter().map(|server| ((*key, server.address), server.load))
         });
-        let loads = Loads { by_server: by_server.collect(), has_traffic: true };
-        Ok(PassResult { failures, sync_error: unsynced, loads, others_persist })
+        let loads = Loads { by_server: by_server.collect(), has_traffic: true, ..Loads::default() };
+        Ok(PassResult { failures, sync_error: unsynced, loads, others_persist, has_others })
     }
 
     /// Removes unwanted services: see [`crate::Balancer::remove_stale`].

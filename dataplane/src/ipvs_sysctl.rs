@@ -13,8 +13,14 @@ impl IpvsSysctl {
     /// IPVS schedules a TCP connection whose beginning it has not seen. A shared VIP needs this,
     /// since a router may send an open connection to another director.
     pub const SLOPPY_TCP: Self = Self(Owned::SloppyTcp);
-    /// IPVS keeps the conntrack entries of its connections. Source NAT needs this.
+    /// IPVS keeps the conntrack entries of its connections. Source NAT needs this, and so does NAT
+    /// behind firewalld.
     pub const CONNTRACK: Self = Self(Owned::Conntrack);
+
+    #[must_use]
+    pub fn is_on(self) -> bool {
+        IpvsSwitch(self.0.name()).is_on().unwrap_or(false)
+    }
 
     /// Switches the sysctl on, unless it is already on.
     ///

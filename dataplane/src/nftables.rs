@@ -112,6 +112,7 @@ impl Nftables {
             sync_error: unsynced,
             loads: self.loads(desired.table),
             others_persist: false,
+            has_others: false,
         })
     }
 
@@ -125,7 +126,7 @@ impl Nftables {
             }
         }
         self.connections.retain(|server, _| loads.by_server.contains_key(server));
-        loads
+        Loads { replied: open.replied, ..loads }
     }
 
     /// Removes all services that are not in `table`.

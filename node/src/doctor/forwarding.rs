@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use leasehold_dataplane::firewall;
-use leasehold_model::{Config, Forward, Protocol, ServiceMatch};
+use leasehold_dataplane::firewall::{self, FirewalldEffect, nat_servers};
+use leasehold_dataplane::{IpvsSysctl, ipvs};
+use leasehold_model::{Config, Family, Protocol, ServiceMatch};
 use leasehold_node_core::status::{Instance, Status};
 use leasehold_raft::identity::Settings;
 use tokio::net::{TcpSocket, TcpStream};
@@ -25,13 +26,10 @@ const MAX_PROBES: usize = 64;
 type Pair = (IpAddr, SocketAddr);
 
 pub(super) async fn examine(settings: &Settings, config: &Config, status: &Status) -> Vec<Finding> {
-    let pairs = pairs(config);
-    if pairs.is_empty() {
-        return Vec::new();
-    }
-    let mut found = firewalls();
+    let mut found = firewalls(config);
+    found.extend(firewalld(config));
     let held = held(settings, status);
-    let here = pairs.into_iter().filter(|(vip, _)| held.contains(vip));
+    let here = pairs(config).into_iter().filter(|(vip, _)| held.contains(vip));
     found.extend(probe_return_paths(here.take(MAX_PROBES).collect()).await);
     found
 }
@@ -50,11 +48,7 @@ fn pairs(config: &Config) -> BTreeSet<Pair> {
                 ServiceMatch::Fwmark { .. } => None,
             })
             .collect();
-        let nat = server
-            .real_servers
-            .iter()
-            .filter(|backend| backend.lb_kind.unwrap_or(server.lb_kind) == Forward::Nat);
-        for real in nat.filter(|real| !server.source_nat && !real.source_nat) {
+        for real in nat_servers(server).filter(|real| !server.source_nat && !real.source_nat) {
             let same = vips.iter().filter(|vip| vip.is_ipv4() == real.address.is_ipv4());
             pairs.extend(same.map(|vip| (*vip, real.address)));
         }
@@ -68,9 +62,27 @@ fn held(settings: &Settings, status: &Status) -> BTreeSet<IpAddr> {
     vips.filter_map(|vip| vip.split('/').next()?.parse().ok()).collect()
 }
 
-/// Finds forward chains whose policy is drop. If such a chain has rules, the finding is only a
-/// warning, because this check does not evaluate rules.
-fn firewalls() -> Vec<Finding> {
+fn firewalld(config: &Config) -> Option<Finding> {
+    if !firewall::has_firewalld() {
+        return None;
+    }
+    let effect = FirewalldEffect::of(config, ipvs::is_available())?;
+    let is_settled = effect == FirewalldEffect::MixedMethods && IpvsSysctl::CONNTRACK.is_on();
+    Some(Finding::warning("firewall", effect.warning().filter(|_| !is_settled)?))
+}
+
+/// Finds forward chains that drop every packet. A chain that has rules is among the cluster's
+/// conditions, until a client check has passed through it.
+fn firewalls(config: &Config) -> Vec<Finding> {
+    let nat = || {
+        config
+            .virtual_servers
+            .iter()
+            .filter_map(|server| Some((server.protocol, nat_servers(server).next()?.address)))
+    };
+    if nat().next().is_none() {
+        return Vec::new();
+    }
     let chains = match firewall::Firewall::default().forward_drops() {
         Ok(chains) => chains,
         Err(error) => {
@@ -81,23 +93,15 @@ fn firewalls() -> Vec<Finding> {
         }
     };
     let to_finding = |chain: &firewall::Dropping| {
-        if chain.all {
-            let text = format!(
-                "{chain} drops all forwarded packets (policy drop, no rules), but NAT needs \
-                 forwarding; accept traffic to and from the real servers"
-            );
-            return Finding::failure("firewall", text);
-        }
-        let text = format!(
-            "{chain} drops forwarded packets by default (policy drop); check that its rules \
-             accept traffic to and from the NAT real servers"
-        );
-        Finding::warning("firewall", text)
+        let (protocol, real) = nat().find(|(_, real)| chain.concerns(Family::of(real.ip())))?;
+        let remedy = chain.remedy(protocol, real);
+        let text = format!("{chain} drops all forwarded packets (policy drop, no rules); {remedy}");
+        Some(Finding::failure("firewall", text))
     };
     if chains.is_empty() {
         return vec![Finding::ok("firewall", "no nftables forward chain has policy drop")];
     }
-    chains.iter().map(to_finding).collect()
+    chains.iter().filter(|chain| chain.all).filter_map(to_finding).collect()
 }
 
 /// Connects to each real server from this machine's own address, and then from the VIP. If only the

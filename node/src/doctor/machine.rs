@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
+use leasehold_daemon::director::guard;
 use leasehold_daemon::director::kernel::lifetime;
 use leasehold_dataplane::Capability;
 use leasehold_dataplane::fence::{Fence, Hook};
@@ -32,6 +33,9 @@ pub(super) fn examine(runs_without_bpf: bool) -> Vec<Finding> {
 }
 
 fn kernel() -> Finding {
+    if let Err(error) = guard::require_pidfd() {
+        return Finding::failure("kernel", error.to_string());
+    }
     let release = uname().map(|name| name.release().to_string_lossy().into_owned());
     let hook = match Hook::of_kernel() {
         Hook::Tcx => "tcx",

@@ -22,6 +22,8 @@ pub struct Connectivity {
     /// long enough.
     #[serde(default)]
     pub hearing: BTreeMap<String, HelloResults>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_firewalld: bool,
 }
 
 /// A reason why a director can't reply to clients: a missing address, a missing route or a firewall
@@ -53,6 +55,9 @@ pub struct ConnectivityFault {
 }
 
 impl ConnectivityFault {
+    /// The subject of the condition of a guess about the firewall.
+    const FIREWALL: &str = "firewall";
+
     /// A fault that is caused by a missing address or route, not by the firewall.
     #[must_use]
     pub fn new(interface: &str, network: Network, cut_off: bool, why: impl Into<Problem>) -> Self {
@@ -75,13 +80,23 @@ impl ConnectivityFault {
     pub fn condition(&self) -> Condition {
         let cause = Some(ConditionCause::Interface(self.interface.clone()));
         let remedy = self.remedy.clone();
-        Condition { cause, remedy, ..Condition::new(Code::ClientNetwork, &self.why) }
+        let condition =
+            Condition { cause, remedy, ..Condition::new(Code::ClientNetwork, &self.why) };
+        if self.firewall { condition.about(Self::FIREWALL) } else { condition }
     }
 
     /// Whether both describe the same problem. Interface names may differ between directors.
     #[must_use]
     pub fn is_same_problem(&self, other: &Self) -> bool {
         (self.network, self.firewall) == (other.network, other.firewall)
+    }
+}
+
+impl Condition {
+    /// Whether it rests only on the policy of a firewall's chain. Such a guess is no fault.
+    #[must_use]
+    pub fn is_firewall_guess(&self) -> bool {
+        self.code == Code::ClientNetwork && self.subject == ConnectivityFault::FIREWALL
     }
 }
 

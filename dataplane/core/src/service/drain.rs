@@ -1,6 +1,6 @@
 //! Drains removed real servers: they get no new connections, and existing connections may finish.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -14,6 +14,8 @@ pub struct Loads {
     pub by_server: BTreeMap<(Key, SocketAddr), Load>,
     /// Whether packets and bytes are counted, as well as connections.
     pub has_traffic: bool,
+    /// If packets are not counted: the services with a tracked connection that has had a reply.
+    pub replied: BTreeSet<Key>,
 }
 
 /// Connections to one real server.

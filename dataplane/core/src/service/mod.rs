@@ -10,6 +10,7 @@ mod flow;
 mod nft;
 mod packet_rules;
 mod port_lookups;
+mod replies;
 mod returning;
 mod sync;
 
@@ -30,6 +31,7 @@ pub use drain::{Drains, Load, Loads, Traffic};
 pub use flow::Flow;
 pub use nft::{Unservable, refused, ruleset, ruleset_change, split_counters, unservable};
 pub use packet_rules::PacketRules;
+pub use replies::ReplyMonitor;
 pub use returning::{Returning, returning};
 pub use sync::{Copies, LastSync, Sync, SyncPace, sync};
 

@@ -146,6 +146,7 @@ fn of_group(
             // Another instance's role excuses a failed check only on a standby.
             Code::TrackingWarning if holds => condition.severity.max(Severity::Warning),
             Code::TrackingWarning if condition.severity == Severity::Notice => return None,
+            _ if condition.is_firewall_guess() => Severity::Notice,
             code if follows_a_role(code, slot, all) && !is_broken() => Severity::Notice,
             Code::RoleClaimed => {
                 let claims = all

@@ -9,6 +9,7 @@
 //!
 //! A fault in routes or firewall is only a guess: the site may work in a way that a lookup does not
 //! show. So it costs a holder its VIPs only when it appears, and never because a rival looks better.
+//! A guess about the firewall decides only between directors of the same priority.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -71,7 +72,7 @@ impl<'a> Comparison<'a> {
         if self.alike {
             return all;
         }
-        let troubles = self.troubles(slot);
+        let troubles = self.troubles(slot, &all);
         let health = |trouble: &Trouble| trouble.as_ref().map(|(health, _)| *health);
         let least = troubles.iter().flatten().map(health).min().flatten();
         let able = troubles.iter().zip(&all).filter(|(_, candidacy)| candidacy.rank.may_hold());
@@ -174,9 +175,9 @@ impl<'a> Comparison<'a> {
 
     /// Each director's worst connectivity problem for the slot's instances. `None` for a director
     /// that reports no [`Connectivity`].
-    fn troubles(&self, slot: &Slot<'_>) -> Vec<Option<Trouble>> {
+    fn troubles(&self, slot: &Slot<'_>, candidacies: &[Candidacy]) -> Vec<Option<Trouble>> {
         let members = &slot.members;
-        let own = |director: &Director<'_>| {
+        let own = |(director, candidacy): (&Director<'_>, &Candidacy)| {
             let ways = ways(director).filter(|_| !slot.excludes(director.name))?;
             let holds = slot.holder == Some(director.node);
             let needs = |lack: &&ConnectivityFault| slot.is_hit_by(lack, director.name);
@@ -188,6 +189,9 @@ impl<'a> Comparison<'a> {
                 false => (Health::Suspect, lack.condition()),
             };
             let lacks = ways.lacks.iter().filter(needs).filter(|lack| !self.all_have(lack, slot));
+            let lacks = lacks.filter(|lack| {
+                !lack.firewall || self.has_equal_without(lack, candidacy, candidacies)
+            });
             let worst = lacks.map(judge).max();
             // A standby that is still checking ranks lower, unless it is known to be cut off.
             if ways.looking && !holds && !matches!(worst, Some((Health::Ineligible, _))) {
@@ -196,7 +200,8 @@ impl<'a> Comparison<'a> {
             }
             Some(worst)
         };
-        let mut all: Vec<Option<Trouble>> = self.directors.iter().map(own).collect();
+        let mut all: Vec<Option<Trouble>> =
+            self.directors.iter().zip(candidacies).map(own).collect();
         if !self.links.is_empty() {
             let links: BTreeSet<_> =
                 members.iter().flat_map(|(_, instance)| self.links_of(instance)).collect();
@@ -207,6 +212,22 @@ impl<'a> Comparison<'a> {
             }
         }
         all
+    }
+
+    /// Whether a healthy director with the priority of `own` is free of `lack`.
+    fn has_equal_without(
+        &self,
+        lack: &ConnectivityFault,
+        own: &Candidacy,
+        all: &[Candidacy],
+    ) -> bool {
+        let is_free =
+            |ways: &Connectivity| !ways.lacks.iter().any(|other| other.is_same_problem(lack));
+        self.directors.iter().zip(all).any(|(rival, Candidacy { rank, .. })| {
+            rank.health == Health::Healthy
+                && rank.priority == own.rank.priority
+                && ways(rival).is_some_and(is_free)
+        })
     }
 
     /// Whether the holder is taken to serve, although it reports `lack`. A client check passes

@@ -72,6 +72,8 @@ pub enum Fact {
     /// These instances were bound before their services were programmed. The next
     /// [`Services`](Self::Services) ends that.
     ServicesLate(BTreeSet<String>),
+    /// The held instances with a NAT service whose connections get no replies.
+    UnansweredServices(BTreeMap<String, Problem>),
     RealServers {
         down: Down,
         too_few: BTreeMap<String, Condition>,
@@ -166,6 +168,7 @@ impl ReportWriter {
                 advance(&mut report.services_checked, checked, self.awaited)
                     .max(self.replace(&[Code::BalancingFailed, Code::BalancingLate], all))
             }
+            Fact::UnansweredServices(all) => self.replace_each(Code::NatUnanswered, &all),
             Fact::Hooks(failures) => self.replace_each(Code::HookFailed, &failures),
             Fact::KilledScripts(reasons) => self.replace_each(Code::NotifyKilled, &reasons),
             Fact::UnstartableScripts(all) => self.replace_subjects(Code::NotifyCannotStart, &all),

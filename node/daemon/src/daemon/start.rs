@@ -148,6 +148,7 @@ pub(super) fn require_rights(role: Role) -> anyhow::Result<()> {
     }
     Capability::require(&[Capability::NET_ADMIN, Capability::NET_RAW])
         .map_err(|missing| anyhow!("a director must bind addresses and send adverts; {missing}"))?;
+    guard::require_pidfd()?;
     require_writable(Path::new(JOURNALS))
 }
 

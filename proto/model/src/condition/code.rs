@@ -186,6 +186,9 @@ codes! {
     PingUnanswered, "ping_unanswered", Warning, [],
         "check the holder's firewall and switch port, or set `client_ping = false` if pings are \
          blocked on purpose";
+    NatUnanswered, "nat_unanswered", Warning, [],
+        "check that the holder's firewall forwards the traffic, and that the real servers reply \
+         through the holder";
     ConntrackFull, "conntrack_full", Warning, [],
         "raise net.netfilter.nf_conntrack_max, or shorten the timeouts";
     Flapping, "flapping", Notice, [],

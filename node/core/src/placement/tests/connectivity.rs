@@ -102,7 +102,7 @@ fn a_director_that_never_received_a_hello_holds_only_if_no_other_is_better() {
 
 #[test]
 fn a_common_fault_does_not_hide_a_fault_of_one_director() {
-    let mut world = World::of(&[100, 90]);
+    let mut world = World::of(&[100, 100]);
     world.held_by(1);
     lacks(&mut world, 1, false);
     lacks(&mut world, 2, false);
@@ -217,7 +217,7 @@ fn a_suspect_director_is_better_than_a_holder_that_is_known_to_fail() {
 
 #[test]
 fn only_a_new_fault_of_the_pinned_director_overrides_the_pin() {
-    let mut world = World::of(&[100, 90, 80]);
+    let mut world = World::of(&[100, 100, 80]);
     world.held_by(1);
     world.groups[0].pin = Some(NodeId(1));
     world.silence(3);
@@ -257,8 +257,19 @@ fn a_longstanding_guess_costs_a_holder_nothing_while_it_serves() {
 }
 
 #[test]
-fn a_passing_client_check_outranks_a_new_guess_about_the_firewall() {
+fn a_guess_about_the_firewall_never_overrides_a_priority() {
     let mut world = World::of(&[100, 90]);
+    ways(&mut world, 2);
+    lacks(&mut world, 1, false);
+    ways(&mut world, 1).lacks[0].firewall = true;
+    assert_eq!(world.decisions(), grant(1, Cause::Created));
+    world.held_by(1);
+    assert_eq!(world.place(), Placement::default());
+}
+
+#[test]
+fn a_passing_client_check_outranks_a_new_guess_about_the_firewall() {
+    let mut world = World::of(&[100, 100]);
     world.held_by(1);
     ways(&mut world, 2);
     lacks(&mut world, 1, false);

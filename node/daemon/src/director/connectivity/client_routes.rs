@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use futures::FutureExt;
 use leasehold_dataplane::address::Addresses;
+use leasehold_dataplane::firewall::nat_servers;
 use leasehold_dataplane::links::{self, Link};
 use leasehold_dataplane::plan::{
     Bound, ClientRoutes, HostRoutes, RoutingProblem, neighbour_address, remote_address,
 };
 use leasehold_dataplane::route_lookup::{look_up, rule_sources};
 use leasehold_dataplane::{DataplaneError, Event, Watch, sysctl};
-use leasehold_model::{Config, ConnectivityFault, Network};
+use leasehold_model::{Config, ConnectivityFault, Network, ServiceMatch};
 use leasehold_node_core::placement;
 
 /// The networks of the VIPs, keyed by local interface and network.
@@ -23,6 +24,8 @@ pub(super) struct Need {
     vips: BTreeSet<IpAddr>,
     /// One of the VIPs is a /32 or /128, so binding it adds no route to the network.
     has_host_prefix: bool,
+    /// The VIPs are only the gateway of NAT real servers, so no client behind a router arrives here.
+    is_inner: bool,
 }
 
 pub(super) fn needs(config: &Config, director: &str) -> Needs {
@@ -35,7 +38,25 @@ pub(super) fn needs(config: &Config, director: &str) -> Needs {
         need.vips.insert(vip.address);
         need.has_host_prefix |= vip.prefix != network.prefix;
     }
+    if needs.len() > 1 {
+        mark_inner(&mut needs, config);
+    }
     needs
+}
+
+fn mark_inner(needs: &mut Needs, config: &Config) {
+    let servers = || config.virtual_servers.iter();
+    let real: BTreeSet<_> = servers().flat_map(nat_servers).map(|real| real.address.ip()).collect();
+    let address = |service| match service {
+        ServiceMatch::Address { address, .. } => Some(address),
+        ServiceMatch::Fwmark { .. } => None,
+    };
+    let served =
+        servers().flat_map(|server| config.service_matches(server)).filter_map(address).collect();
+    for ((_, network), need) in needs {
+        need.is_inner = need.vips.is_disjoint(&served)
+            && real.range(network.address..).next().is_some_and(|first| network.contains(*first));
+    }
 }
 
 /// This machine's interfaces and addresses. There may be thousands, so they are read only after a
@@ -200,7 +221,7 @@ impl Host<'_> {
             // A lookup fails at a deliberate blackhole route, which is not a fault.
             near: look_up(handle, source, near).await.ok()?,
             far: look_up(handle, source, remote_address(vip.is_ipv4())).await.ok()?,
-            strict: vip.is_ipv4() && sysctl::has_strict_rp_filter(interface),
+            strict: vip.is_ipv4() && !need.is_inner && sysctl::has_strict_rp_filter(interface),
         };
         let found = seen.uncover(routes).problem()?;
         let why = found.describe(vip, interface);

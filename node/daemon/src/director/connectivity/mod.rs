@@ -9,6 +9,7 @@
 
 pub(crate) mod added_vips;
 mod client_routes;
+mod firewall;
 mod other_clusters;
 pub(crate) mod preflight;
 mod probes;
@@ -19,7 +20,6 @@ use std::sync::Arc;
 
 use leasehold_dataplane::DataplaneError;
 use leasehold_dataplane::address::Addresses;
-use leasehold_dataplane::firewall::Firewall;
 use leasehold_dataplane::frame::{Hello, mark_of};
 use leasehold_dataplane::hello::{HelloSocket, ReceivedHello};
 use leasehold_dataplane::links::Link;
@@ -43,11 +43,11 @@ use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::director::services::forwarding;
 use crate::member::datagrams::LinkPaths;
 use crate::support::paced::Paced;
 use crate::support::wake;
 use client_routes::{KnownNetwork, Needs};
+use firewall::FirewallCheck;
 use probes::Probes;
 
 /// Addresses and routes are checked once in this many rounds.
@@ -104,7 +104,7 @@ pub(crate) async fn run(inputs: Inputs) {
         needs: Needs::new(),
         route_faults: Vec::new(),
         fault_ages: FaultAges::default(),
-        firewall: Firewall::default(),
+        firewall: FirewallCheck::default(),
         interfaces: BTreeSet::new(),
         untracked: BTreeSet::new(),
         monitors: BTreeMap::new(),
@@ -139,7 +139,7 @@ struct ConnectivityThread {
     /// The addresses and routes that the last check found missing.
     route_faults: Vec<ConnectivityFault>,
     fault_ages: FaultAges,
-    firewall: Firewall,
+    firewall: FirewallCheck,
     /// The interfaces that the instances need on this director.
     interfaces: BTreeSet<String>,
     /// The interfaces of instances with `dont_track_primary`. Hellos are sent on them only so that
@@ -315,8 +315,9 @@ impl ConnectivityThread {
         self.connectivity.lacks.extend(client_routes::link_down_faults(&self.needs, links));
         self.connectivity.lacks.extend(self.gateways.faults(&self.config, &self.inputs.name));
         let state = self.inputs.state.borrow().clone();
-        let (config, name) = (state.balanced_config(), &self.inputs.name);
-        self.connectivity.lacks.extend(forwarding::filtered(&mut self.firewall, &config, name));
+        let Inputs { node, name, .. } = &self.inputs;
+        self.connectivity.lacks.extend(self.firewall.faults(&state, *node, name));
+        self.connectivity.has_firewalld = self.firewall.has_firewalld();
         self.fault_ages.date(&mut self.connectivity.lacks, self.revision, boot_now());
         Ok(())
     }

@@ -26,7 +26,7 @@ use leasehold_dataplane::vrrp::Transmitter;
 use leasehold_raft::identity::Identity;
 use leasehold_raft::lease::Timing;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use rustix::process::{Pid, PidfdFlags, Signal, getppid, pidfd_open, pidfd_send_signal};
+use rustix::process::{Pid, PidfdFlags, Signal, getpid, getppid, pidfd_open, pidfd_send_signal};
 
 pub use lock::wait_for_predecessor;
 
@@ -34,6 +34,15 @@ use crate::member::saved_outages;
 use crate::support::paths::services_journal;
 use message::{Cleanup, Line};
 use watchdog::Watchdog;
+
+/// Fails if a guard could not watch its daemon on this kernel.
+pub fn require_pidfd() -> anyhow::Result<()> {
+    let Err(error) = pidfd_open(getpid(), PidfdFlags::empty()) else { return Ok(()) };
+    bail!(
+        "a director needs pidfd_open, which fails here: {error}; use Linux 5.10 or later, and allow \
+         that call in any seccomp profile"
+    )
+}
 
 pub struct Settings {
     pub data_dir: PathBuf,

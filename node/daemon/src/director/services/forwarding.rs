@@ -1,16 +1,15 @@
 //! Checks that this machine forwards packets. The replies of NAT real servers reach their clients
 //! through the director, so they need forwarding.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Instant;
 
-use leasehold_dataplane::firewall::{Dropping, Firewall};
-use leasehold_dataplane::service::Key;
-use leasehold_dataplane::sysctl;
-use leasehold_model::{
-    Config, ConnectivityFault, Family, Forward, GroupId, RealServer, VirtualServer,
+use leasehold_dataplane::firewall::{
+    self, Dropping, Firewall, FirewalldEffect, SET_CONNTRACK, nat_servers,
 };
-use leasehold_node_core::placement::networks;
+use leasehold_dataplane::service::{Key, Service};
+use leasehold_dataplane::{IpvsSysctl, sysctl};
+use leasehold_model::{Config, Family, GroupId, Problem, Protocol, VirtualServer};
 use leasehold_node_core::timers::SETTINGS_POLL_INTERVAL;
 use leasehold_raft::state::State;
 
@@ -18,6 +17,9 @@ use leasehold_raft::state::State;
 pub(crate) struct Forwarding {
     polled_at: Option<Instant>,
     firewall: Firewall,
+    chains: Vec<Dropping>,
+    has_firewalld: bool,
+    needs_conntrack: bool,
     /// By address family: why this machine does not forward packets.
     obstacles: BTreeMap<Family, String>,
     groups: BTreeMap<GroupId, String>,
@@ -35,7 +37,9 @@ impl Forwarding {
             return self.groups.clear();
         }
         if self.polled_at.is_none_or(|at| at.elapsed() >= SETTINGS_POLL_INTERVAL) {
-            self.obstacles = obstacles(&mut self.firewall);
+            self.chains = dropping_chains(&mut self.firewall);
+            self.has_firewalld = firewall::has_firewalld();
+            self.obstacles = obstacles(&self.chains);
             self.polled_at = Some(Instant::now());
         }
         let groups =
@@ -44,6 +48,31 @@ impl Forwarding {
             tracing::warn!("{why}");
         }
         self.groups = groups;
+    }
+
+    /// Whether IPVS should keep conntrack entries, so that firewalld passes the replies. That could
+    /// break other programs' services, if it `has_others`. But neither a later service of theirs nor a
+    /// reload of firewalld takes the entries away from ours.
+    pub(super) fn needs_conntrack(&mut self, config: &Config, has_others: bool) -> bool {
+        self.needs_conntrack = (self.needs_conntrack || (self.has_firewalld && !has_others))
+            && FirewalldEffect::of(config, true) == Some(FirewalldEffect::NeedsConntrack);
+        self.needs_conntrack
+    }
+
+    /// Describes a TCP service that gets no replies, with the remedy for this machine's firewall.
+    pub(super) fn explain_silence(&self, key: Key, service: &Service, is_ipvs: bool) -> Problem {
+        let remedy = if is_ipvs && self.has_firewalld && !IpvsSysctl::CONNTRACK.is_on() {
+            Some(SET_CONNTRACK.to_owned())
+        } else {
+            let chain = self.chains.iter().find(|chain| chain.concerns(key.family()));
+            chain.zip(service.servers.first()).map(|(chain, real)| {
+                chain.remedy(Protocol::Tcp, real.address) + ", and check the real servers' gateway"
+            })
+        };
+        Problem {
+            reason: format!("{key}: the connections that NAT forwards get no replies"),
+            remedy,
+        }
     }
 
     fn affected_groups(&self, state: &State) -> BTreeMap<GroupId, String> {
@@ -65,54 +94,18 @@ impl Forwarding {
     }
 }
 
-/// Returns a fault for each NAT network whose forward chain has the policy `drop`. Docker and ufw
-/// set this policy. The chain's rules may still accept the traffic, so the fault counts against a
-/// director only if some other director is free of this fault.
-pub(crate) fn filtered(
-    firewall: &mut Firewall,
-    config: &Config,
-    director: &str,
-) -> Vec<ConnectivityFault> {
-    let nat = || config.virtual_servers.iter().filter(|server| translates(server));
-    let chains = if nat().next().is_some() { dropping_chains(firewall) } else { Vec::new() };
-    if chains.is_empty() {
-        return Vec::new();
-    }
-    let homes = config.vip_index();
-    let names: BTreeSet<&str> =
-        nat().flat_map(|server| homes.of_server(server)).filter_map(|(_, name)| name).collect();
-    let instances = config.instances_at(director).filter(|(name, _)| names.contains(name.as_str()));
-    let places: BTreeSet<_> = instances
-        .flat_map(|(_, instance)| networks(instance, director))
-        .map(|(interface, network, _)| (interface, network))
-        .collect();
-    let lacks = places.into_iter().filter_map(|(interface, network)| {
-        let chain = chains.iter().find(|chain| chain.concerns(Family::of(network.address)))?;
-        let why = format!(
-            "the firewall may drop the replies of NAT real servers: {chain} has the policy drop"
-        );
-        Some(ConnectivityFault {
-            firewall: true,
-            ..ConnectivityFault::new(interface, network, false, why)
-        })
-    });
-    lacks.collect()
+pub(crate) fn translates(server: &VirtualServer) -> bool {
+    nat_servers(server).next().is_some()
 }
 
-fn translates(server: &VirtualServer) -> bool {
-    let nat = |real: &RealServer| real.lb_kind.unwrap_or(server.lb_kind) == Forward::Nat;
-    server.real_servers.iter().any(nat)
-}
-
-fn dropping_chains(firewall: &mut Firewall) -> Vec<Dropping> {
+pub(crate) fn dropping_chains(firewall: &mut Firewall) -> Vec<Dropping> {
     firewall.forward_drops().unwrap_or_else(|error| {
         tracing::debug!(%error, "could not read the firewall's forward chains");
         Vec::new()
     })
 }
 
-fn obstacles(firewall: &mut Firewall) -> BTreeMap<Family, String> {
-    let chains = dropping_chains(firewall);
+fn obstacles(chains: &[Dropping]) -> BTreeMap<Family, String> {
     let obstacle = |family| {
         if let Some(setting) = sysctl::no_forwarding(family) {
             return Some((family, format!("{setting} is 0")));

@@ -184,6 +184,15 @@ impl Services {
             |(name, group): (&String, _)| Some((name.clone(), (*groups.get(group)?).to_owned()));
         let failures = state.groups.iter().filter_map(why).collect();
         self.inputs.report.send(Fact::Services { failures, checked: self.probes.revision() });
+
+        let unanswered = self.inputs.servers.unanswered();
+        let held = state.groups.iter().filter_map(|(name, group)| {
+            Some((
+                name.clone(),
+                unanswered.get(group).filter(|_| open.contains_key(group))?.clone(),
+            ))
+        });
+        self.inputs.report.send(Fact::UnansweredServices(held.collect()));
     }
 }
 

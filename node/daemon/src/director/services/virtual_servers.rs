@@ -7,12 +7,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
-use leasehold_dataplane::service::{self, Drains, Health, Key, Table};
+use leasehold_dataplane::service::{self, Drains, Health, Key, ReplyMonitor, Table};
 use leasehold_dataplane::{
     Balancer, BalancerError, DesiredServices, Failures, IpvsSysctl, Owned, PassResult, RuleTable,
     ServiceRecord, returning, sync_pace,
 };
-use leasehold_model::{Config, Dataplane, GroupId, NodeId, VirtualServer, overridden_since};
+use leasehold_model::{
+    Config, Dataplane, GroupId, NodeId, Problem, VirtualServer, overridden_since,
+};
 use leasehold_node_core::member::Desired;
 use leasehold_node_core::report::ServiceFailures;
 use leasehold_raft::state::State;
@@ -46,6 +48,9 @@ pub(crate) struct VirtualServers {
     /// Groups that can't be served in full.
     failures: ServiceFailures,
     forwarding: Forwarding,
+    replies: ReplyMonitor,
+    /// The services whose connections get no replies.
+    unanswered: Vec<Key>,
     /// A configuration, and the groups that have virtual servers in it.
     balanced_groups: (Arc<Config>, BTreeSet<GroupId>),
 }
@@ -71,6 +76,8 @@ impl VirtualServers {
             table: Table::new(),
             failures: ServiceFailures::default(),
             forwarding: Forwarding::default(),
+            replies: ReplyMonitor::default(),
+            unanswered: Vec::new(),
             balanced_groups: Default::default(),
         })
     }
@@ -152,6 +159,8 @@ impl VirtualServers {
     pub(crate) fn put(&mut self, desired: &Desired, health: &Health) {
         let state = &desired.state;
         let config = &state.config;
+        // Forwarding can be checked for every group, held here or not.
+        self.forwarding.poll(state);
         let mut served = served_here(self.node, desired);
         // Retry rejected services of groups held elsewhere. The next `retire` removes them again.
         let tried = self.failures.due(&served, boot_now());
@@ -183,8 +192,9 @@ impl VirtualServers {
             }
             self.program(desired)
         };
-        self.record_failures(desired, &served, failures);
+        self.failures.handle_reconcile(state, &served, failures, boot_now());
         self.table.retain(|_, service| !tried.contains(&service.group));
+        self.unanswered = self.replies.handle_loads(&self.table, &self.loads.borrow(), boot_now());
     }
 
     /// Programs the table into the kernel. Returns the failures by group.
@@ -209,8 +219,15 @@ impl VirtualServers {
             // Retry once with a new balancer: the old netlink socket may have lost a reply.
             .or_else(|_| put(&mut self.balancer, choice, &services, &mut self.drains));
         match put {
-            Ok(PassResult { mut failures, sync_error: unsynced, loads, others_persist }) => {
+            Ok(PassResult {
+                mut failures,
+                sync_error: unsynced,
+                loads,
+                others_persist,
+                has_others,
+            }) => {
                 self.switch_sysctls_on(desired, &mut failures);
+                self.pass_firewalld(config, has_others);
                 sync_pace::reconcile(sync.is_some(), &mut self.journal);
                 self.loads.send_replace(Arc::new(loads));
                 self.reconcile_persistence_sysctl(others_persist);
@@ -234,7 +251,7 @@ impl VirtualServers {
     fn switch_sysctls_on(&mut self, Desired { state, .. }: &Desired, failures: &mut Failures) {
         let shares: BTreeSet<_> =
             state.shares.values().flat_map(BTreeMap::values).copied().collect();
-        let is_ipvs = matches!(self.balancer, Some((_, Balancer::Ipvs(_))));
+        let is_ipvs = self.is_ipvs();
         let source_nat = self.rules.source_nat_groups(state).filter(|_| is_ipvs).collect();
         self.sysctls.clear();
         for (sysctl, groups) in
@@ -250,6 +267,20 @@ impl VirtualServers {
                 for (key, _) in services {
                     failures.entry(*key).or_insert_with(|| error.to_string());
                 }
+            }
+        }
+    }
+
+    fn is_ipvs(&self) -> bool {
+        matches!(self.balancer, Some((_, Balancer::Ipvs(_))))
+    }
+
+    /// No service fails without this sysctl, because the operator's own rules may pass the replies.
+    fn pass_firewalld(&mut self, config: &Config, has_others: bool) {
+        if self.is_ipvs() && self.forwarding.needs_conntrack(config, has_others) {
+            self.sysctls.push(IpvsSysctl::CONNTRACK);
+            if let Err(error) = IpvsSysctl::CONNTRACK.switch_on(&mut self.journal) {
+                tracing::debug!(%error, "firewalld may drop the replies of NAT real servers");
             }
         }
     }
@@ -288,17 +319,6 @@ impl VirtualServers {
         }
         self.logged_failures = failures;
         groups
-    }
-
-    fn record_failures(
-        &mut self,
-        desired: &Desired,
-        served: &BTreeSet<GroupId>,
-        failures: BTreeMap<GroupId, String>,
-    ) {
-        self.failures.handle_reconcile(&desired.state, served, failures, boot_now());
-        // Forwarding can be checked for every group, held here or not.
-        self.forwarding.poll(&desired.state);
     }
 
     /// Removes the services that no open group needs. Call it after their addresses are unbound.
@@ -342,6 +362,15 @@ impl VirtualServers {
         self.table.clear();
         self.retire();
         RuleTable::clear(&mut self.journal);
+    }
+
+    /// The groups with a NAT service whose connections get no replies.
+    pub(crate) fn unanswered(&self) -> BTreeMap<GroupId, Problem> {
+        let problems = self.unanswered.iter().filter_map(|key| {
+            let service = self.table.get(key)?;
+            Some((service.group, self.forwarding.explain_silence(*key, service, self.is_ipvs())))
+        });
+        problems.collect()
     }
 
     /// Groups that can't be served in full, and why.

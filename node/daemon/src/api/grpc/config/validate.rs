@@ -6,7 +6,7 @@ use leasehold_node_core::migration;
 use leasehold_raft::state::{MESSAGE_MAX, State};
 use tonic::Status;
 
-use super::checks::{addresses, backends, interfaces, own_real_servers};
+use super::checks::{addresses, backends, firewalld, interfaces, own_real_servers};
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::errors::refuse_if;
 use crate::api::grpc::maintenance::overrides;
@@ -89,6 +89,7 @@ impl ControlService {
             None => warnings.extend(addresses::warn(config, &state, report)),
         }
         warnings.extend(interfaces::warn(config, &state, report));
+        warnings.extend(firewalld::warn(config, &state, report));
         warnings.extend(own_real_servers::warn(config, &state, report));
         warnings
     }

@@ -1,0 +1,103 @@
+//! Finds the NAT services whose connections get no replies, by the kernel's counters. Only TCP is
+//! judged, because a UDP service need not reply.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use leasehold_model::{BootNanos, Forward, Protocol};
+
+use super::{Key, Load, Loads, Service, Table};
+
+/// A single connection may have been lost.
+const MIN_CONNECTIONS: u64 = 2;
+const REPLY_WITHIN: Duration = Duration::from_secs(5);
+/// Without clients, nothing would show a repair.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(300);
+
+#[derive(Debug, Default)]
+pub struct ReplyMonitor {
+    services: BTreeMap<Key, Counts>,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    connections: u64,
+    out_packets: u64,
+    last_connection: BootNanos,
+    /// The connections since the last reply.
+    unanswered: u64,
+    /// When those reached [`MIN_CONNECTIONS`].
+    since: Option<BootNanos>,
+}
+
+impl ReplyMonitor {
+    /// Returns the services of `table` that get no replies.
+    pub fn handle_loads(&mut self, table: &Table, loads: &Loads, now: BootNanos) -> Vec<Key> {
+        self.services.retain(|key, _| table.contains_key(key));
+        let mut silent = Vec::new();
+        for (key, service) in table.iter().filter(|(key, service)| expects_replies(key, service)) {
+            let all = service.servers.iter().map(|server| (*key, server.address));
+            let all = all.filter_map(|server| loads.by_server.get(&server).copied());
+            let traffic = all.fold(Load::default(), Load::plus).traffic;
+            let counts = self.services.entry(*key).or_default();
+            if traffic.connections > counts.connections {
+                counts.unanswered += traffic.connections - counts.connections;
+                counts.last_connection = now;
+            }
+            let has_replied =
+                traffic.out_packets != counts.out_packets || loads.replied.contains(key);
+            (counts.connections, counts.out_packets) = (traffic.connections, traffic.out_packets);
+            if has_replied || now.since(counts.last_connection) >= FORGOTTEN_AFTER {
+                (counts.unanswered, counts.since) = (0, None);
+            } else if counts.unanswered >= MIN_CONNECTIONS
+                && now.since(*counts.since.get_or_insert(now)) >= REPLY_WITHIN
+            {
+                silent.push(*key);
+            }
+        }
+        silent
+    }
+}
+
+fn expects_replies(key: &Key, service: &Service) -> bool {
+    matches!(key, Key::Address { protocol: Protocol::Tcp, .. })
+        && !service.servers.is_empty()
+        && service.servers.iter().all(|server| server.forward == Forward::Nat)
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_model::VirtualServer;
+
+    use super::*;
+    use crate::fixture::{at, config, groups, open, seconds, server};
+    use crate::service::{Health, Traffic, desired};
+
+    /// Each step has the time, the connections and the reply packets so far.
+    fn silences(lb_kind: Forward, steps: &[(u64, u64, u64)]) -> Vec<u64> {
+        let server = VirtualServer { lb_kind, ..server("10.0.0.1:80", &["10.0.1.1:80"]) };
+        let (config, health) = (config(vec![server]), Health::default());
+        let table = desired(&config, &groups(), &open(&[1]), &health, &Default::default());
+        let real = (*table.keys().next().unwrap(), at("10.0.1.1:80"));
+        let mut monitor = ReplyMonitor::default();
+        let silent = steps.iter().filter(|&&(time, connections, out_packets)| {
+            let traffic = Traffic { connections, out_packets, ..Traffic::default() };
+            let by_server = [(real, Load { traffic, ..Load::default() })].into();
+            let loads = Loads { by_server, ..Loads::default() };
+            !monitor.handle_loads(&table, &loads, seconds(time)).is_empty()
+        });
+        silent.map(|(time, ..)| *time).collect()
+    }
+
+    #[test]
+    fn only_nat_is_silent_and_only_until_a_reply() {
+        let steps = [(0, 5, 9), (1, 6, 9), (10, 7, 9), (14, 7, 9), (15, 7, 9), (16, 9, 10)];
+        assert_eq!(silences(Forward::Nat, &steps), [15]);
+        assert!(silences(Forward::Dr, &steps).is_empty());
+    }
+
+    #[test]
+    fn a_silence_ends_without_clients() {
+        assert_eq!(silences(Forward::Nat, &[(0, 2, 0), (299, 2, 0), (300, 2, 0)]), [299]);
+    }
+}
