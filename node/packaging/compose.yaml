@@ -7,8 +7,9 @@ services:
     stop_grace_period: 30s
     read_only: true
     cap_drop: [ALL]
-    # Debian 12's Docker and Podman allow bpf() only if you add SYS_ADMIN.
-    cap_add: [NET_ADMIN, NET_RAW, BPF, PERFMON]
+    # Debian 12's Docker refuses the names BPF and PERFMON. Where a runtime allows bpf() with those
+    # two, put them in place of SYS_ADMIN, which grants much more.
+    cap_add: [NET_ADMIN, NET_RAW, SYS_ADMIN]
     # Docker's default profile forbids writing to /sys/fs/bpf.
     security_opt: [apparmor=unconfined]
     ulimits:

@@ -110,8 +110,9 @@ fn write_bundle(image: &Path, bundle: &Path) -> Result<()> {
     let mut config: Value = serde_json::from_slice(&fs::read(image.join("config.json"))?)?;
     let added =
         COMPOSE.lines().find_map(|line| line.trim().strip_prefix("cap_add: [")?.strip_suffix(']'));
-    let added: Vec<_> =
-        added.context("cap_add")?.split(", ").map(|name| format!("CAP_{name}")).collect();
+    // The narrower set that the file suggests. `.ci/docker` runs the file as it is.
+    let added = added.context("cap_add")?.replace("SYS_ADMIN", "BPF, PERFMON");
+    let added: Vec<_> = added.split(", ").map(|name| format!("CAP_{name}")).collect();
     config["process"]["capabilities"] =
         json!({ "bounding": added, "effective": added, "permitted": added });
     config["process"]["terminal"] = false.into();
