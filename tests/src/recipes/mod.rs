@@ -1,5 +1,6 @@
 //! A cluster that is set up as one page says.
 
+pub mod firewall;
 mod patroni;
 mod programs;
 
@@ -33,12 +34,18 @@ impl Recipe {
     /// Starts a cluster for a test, and applies the page's file.
     pub fn start(name: &str, instance: &'static str) -> Result<Self> {
         let mut recipe = Self::unconfigured(name, instance, site::profile())?;
-        recipe.cluster.apply("toml", &recipe.blocks("toml")[0])?;
-        let Cluster { lan, client, .. } = &recipe.cluster;
+        recipe.configure(&recipe.blocks("toml")[0])?;
+        Ok(recipe)
+    }
+
+    /// Applies `file`, and begins to observe the VIP.
+    pub fn configure(&mut self, file: &str) -> Result<()> {
+        self.cluster.apply("toml", file)?;
+        let Cluster { lan, client, .. } = &self.cluster;
         let observer =
             if vm::inside() { emulator::observe(client, VIP) } else { lan.observe(client, &[VIP]) };
-        recipe.observer = Some(observer?);
-        Ok(recipe)
+        self.observer = Some(observer?);
+        Ok(())
     }
 
     /// Starts the page's hosts and networks, and a cluster without VIPs.

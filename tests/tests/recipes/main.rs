@@ -2,6 +2,7 @@
 
 mod cloud;
 mod cloud_limits;
+mod firewalls;
 mod forwarding;
 mod load_balancer;
 mod migration;

@@ -166,13 +166,19 @@ fn limited_to(capabilities: &str) -> String {
 }
 
 const SYS_BPF: u32 = if cfg!(target_arch = "x86_64") { 321 } else { 280 };
+const SYS_PIDFD_OPEN: u32 = 434;
 const EPERM: i32 = 1;
 const EINVAL: i32 = 22;
+const ENOSYS: i32 = 38;
 
 /// A `setup` with a seccomp filter under which calls of `bpf` fail with `errno`: all of them, or
 /// those with this command.
 fn denying_bpf(command: Option<u32>, errno: i32) -> String {
-    let (call, skips, command) = (SYS_BPF, u8::from(command.is_some()), command.unwrap_or(0));
+    denying(SYS_BPF, command, errno)
+}
+
+fn denying(call: u32, command: Option<u32>, errno: i32) -> String {
+    let (skips, command) = (u8::from(command.is_some()), command.unwrap_or(0));
     format!(
         r#"set -- python3 -c '
 import ctypes, os, struct, sys
@@ -245,6 +251,7 @@ fn a_refusal_names_the_missing_capability_or_mount() -> Result<()> {
         (&*limited_to("bpf"), "add CAP_NET_ADMIN and CAP_NET_RAW to"),
         (&limited_to("net_admin net_raw"), "add CAP_BPF to"),
         (&denying_bpf(None, EPERM), "add CAP_SYS_ADMIN to"),
+        (&denying(SYS_PIDFD_OPEN, None, ENOSYS), "a director needs pidfd_open"),
         ("mount -t tmpfs -o ro tmpfs /run", "-v /run/leasehold:/run/leasehold"),
     ] {
         let daemon = run_confined(&cluster, &CONTAINER, setup)?;

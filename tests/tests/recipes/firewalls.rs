@@ -1,0 +1,97 @@
+//! The recipes behind firewalld and ufw. `.ci/portable` runs those for LVS with IPVS too.
+
+use leasehold_lab::{Host, Result};
+use leasehold_tests::recipes::Recipe;
+use leasehold_tests::recipes::firewall::{Firewall, Kind, serves_behind};
+
+#[test]
+fn haproxy_behind_firewalld() -> Result<()> {
+    serves_behind("haproxy", Kind::Firewalld)
+}
+
+#[test]
+fn haproxy_behind_ufw() -> Result<()> {
+    serves_behind("haproxy", Kind::Ufw)
+}
+
+#[test]
+fn nat_behind_firewalld() -> Result<()> {
+    serves_behind("lvs-nat", Kind::Firewalld)
+}
+
+#[test]
+fn nat_behind_ufw() -> Result<()> {
+    serves_behind("lvs-nat", Kind::Ufw)
+}
+
+#[test]
+fn both_firewalls_accept_the_lines_of_the_other_recipes() -> Result<()> {
+    for kind in [Kind::Firewalld, Kind::Ufw] {
+        let firewall = Firewall::start(kind, &Host::new("director")?)?;
+        for page in ["dns", "kubernetes", "load-balancer", "lvs-dr", "patroni"] {
+            firewall.follow(&format!("recipes/{page}.md"))?;
+        }
+    }
+    Ok(())
+}
+
+fn unchecked_file(recipe: &Recipe) -> String {
+    recipe.file_preferring_first().replace("client_check = 80", "")
+        + "[global]\ndataplane = \"nftables\"\n"
+}
+
+/// What a command prints on the first director, whatever its exit status.
+fn output(recipe: &Recipe, command: &str) -> Result<String> {
+    let options = format!("--data-dir {}", recipe.cluster.nodes()[0].data_dir.display());
+    recipe.run(recipe.host(0), &options, &format!("leasehold {command} 2>&1 || true"))
+}
+
+#[test]
+fn nat_without_replies_is_a_warning_whose_remedy_works() -> Result<()> {
+    let (mut recipe, firewall) = Recipe::behind("lvs-nat", Kind::Ufw)?;
+    let _servers = recipe.web_servers()?;
+    // Strict filtering, as on RHEL, is no fault on the real servers' network.
+    recipe.host(0).sysctl("net.ipv4.conf.all.rp_filter", "1")?;
+    recipe.host(0).ip("route replace default via 192.168.1.183")?;
+    recipe.configure(&unchecked_file(&recipe))?;
+    recipe.wait_for_holder(Some(1))?;
+    let health = recipe.cluster.wait_for("the warning", |_| {
+        recipe.request().err()?;
+        output(&recipe, "health").ok().filter(|text| text.contains("[nat_unanswered]"))
+    })?;
+    assert!(health.starts_with("DEGRADED") && !health.contains("rp_filter"), "{health}");
+    assert_eq!(recipe.cluster.holder("web"), Some(0));
+
+    let warning = health.lines().find(|line| line.contains("[nat_unanswered]"));
+    firewall.run(warning.and_then(|line| line.split('`').nth(1)).expect(&health))?;
+    recipe.wait_for_service(Some(1), "web1")?;
+    recipe.cluster.wait_for("the end of the warning", |_| {
+        output(&recipe, "health").ok().filter(|text| !text.contains("[nat_unanswered]"))
+    })?;
+    recipe.assert_one_answerer()
+}
+
+#[test]
+fn a_port_that_passes_firewalld_is_named_and_can_be_restricted() -> Result<()> {
+    let (recipe, firewall) = Recipe::behind("lvs-nat", Kind::Firewalld)?;
+    let _servers = recipe.web_servers()?;
+    recipe.write("nat.toml", &unchecked_file(&recipe));
+    for command in ["apply --dry-run nat.toml", "apply nat.toml", "doctor"] {
+        recipe.cluster.wait_for(command, |_| {
+            output(&recipe, command).ok().filter(|text| text.contains("open to every client"))
+        })?;
+    }
+    let client = &recipe.cluster.client;
+    client.add_address("eth0", "192.168.1.200/24")?;
+    client.add_address("eth0", "192.168.1.77/24")?;
+    let request =
+        |from| client.run("curl", &["-sf", "-m", "1", "--interface", from, "192.168.1.100"]);
+    recipe.wait_for_service(Some(1), "web")?;
+    recipe.cluster.wait_for("a reply to any client", |_| request("192.168.1.77").ok())?;
+
+    firewall.follow("security.md")?;
+    recipe.wait_for_holder(Some(1))?;
+    recipe.cluster.wait_for("a reply to an admitted client", |_| request("192.168.1.200").ok())?;
+    assert!(request("192.168.1.77").is_err());
+    Ok(())
+}
