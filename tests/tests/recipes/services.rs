@@ -1,8 +1,8 @@
 //! Services that run on every director.
 
-use leasehold_lab::peers::keepalived::Keepalived;
 use leasehold_lab::{Process, Result, site};
 use leasehold_tests::recipes::{Recipe, SYSLOG};
+use leasehold_tests::systemctl;
 
 /// Fails the holder's service, and expects the reply from another director.
 fn fail_over(
@@ -78,16 +78,19 @@ fn a_keepalived_pair_is_replaced() -> Result<()> {
     let recipe = Recipe::unconfigured("keepalived-pair", "web", site::profile())?;
     let (proxies, _web) = recipe.haproxy()?;
     let (file, commands) = (&recipe.blocks("conf")[0], recipe.blocks("sh"));
-    recipe.write("ds1.conf", file);
-    recipe.write("ds2.conf", &file.replace("priority 101", "priority 100"));
-    let master = Keepalived::start(recipe.host(0), file)?;
-    recipe.cluster.wait_for("a reply from keepalived's VIP", |_| recipe.request().ok())?;
+    for (director, priority) in ["priority 101", "priority 100"].into_iter().enumerate() {
+        let (host, file) = (recipe.host(director), file.replace("priority 101", priority));
+        recipe.write(&format!("{}.conf", host.label()), &file);
+        host.feed("tee", &[systemctl::KEEPALIVED_CONF], &file)?;
+        systemctl::install(host)?;
+        systemctl::run(host, "enable --now keepalived")?;
+        recipe.cluster.wait_for("a reply from keepalived's VIP", |_| recipe.request().ok())?;
+    }
 
     let options = format!("--data-dir {}", recipe.cluster.nodes()[0].data_dir.display());
     recipe.run(recipe.host(0), &options, &commands[0])?;
-    // The hosts have no systemd.
-    let stop = format!("systemctl() {{ kill {}; }}\n", master.process().pid());
-    recipe.run(recipe.host(0), &options, &(stop + &commands[1]))?;
+    recipe.cluster.eventually_prints(0, &["migrate", "status"], "The rehearsal passes")?;
+    recipe.run(recipe.host(0), &options, &commands[1])?;
     recipe.wait_for_service(Some(1), "w1")?;
     proxies[0].kill_tree()?;
     recipe.wait_for_service(Some(0), "w1").map(drop)

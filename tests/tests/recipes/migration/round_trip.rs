@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold_lab::cluster::SOON;
 use leasehold_lab::vm::with_module;
 use leasehold_lab::{Observation, Result, Returns};
-use leasehold_tests::{assert_outages_below, longest_outage};
+use leasehold_tests::{assert_outages_below, examples, longest_outage};
 
 use super::client::Rounds;
 use super::setup::Setup;
@@ -46,6 +46,25 @@ fn load_balancers_with_ipvs() -> Result<()> {
     let names =
         ["lvs_nat", "lvs_direct_http", "lvs_direct_unicast", "lvs_direct_wlc", "lvs_tunnel"];
     with_module("ip_vs", || names.into_iter().try_for_each(round_trip))
+}
+
+#[test]
+fn the_commands_of_the_manual() -> Result<()> {
+    let blocks = examples("migrating.md", "sh");
+    let [move_in @ .., stop, start] = &blocks[..] else { panic!("{blocks:?}") };
+    let close = stop.strip_prefix("systemctl disable --now leasehold\n").expect("the stop");
+    let mut setup = Setup::read("init_fail");
+    // An operator would wait for the script's second result.
+    setup.conf = setup.conf.replace("rise 2", "");
+    let mut site = Site::start(setup)?;
+    site.shell(0, "cp /etc/keepalived/keepalived.conf ds1.conf")?;
+    switch(&mut site, |site| site.shell(0, &move_in.concat()).map(drop))?;
+    for director in [1, 0] {
+        site.stop_unit(director)?;
+        site.shell(director, close)?;
+    }
+    (0..2).try_for_each(|director| site.shell(director, start).map(drop))?;
+    site.wait_for_masters()
 }
 
 fn round_trip(name: &str) -> Result<()> {
@@ -119,11 +138,11 @@ fn go_back(site: &mut Site) -> Result<Observation> {
             site.cluster.mark_down(member);
         }
     }
-    for director in (0..site.directors().len()).rev() {
+    let mut directors = Vec::from_iter(0..site.directors().len());
+    directors.sort_by_key(|director| *director == site.first_master());
+    for director in directors {
         if site.cluster.is_up(director) {
-            site.cluster.stop(director)?;
-            // The unit's `ExecStopPost`.
-            site.cluster.cli(director, &["close"])?;
+            site.stop_unit(director)?;
         }
         site.cluster.cli(director, &["close", "--all"])?;
     }

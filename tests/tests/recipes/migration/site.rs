@@ -102,11 +102,20 @@ impl Site {
         systemctl::run(&self.directors()[director].host, words)
     }
 
-    /// Starts keepalived on the first VIP's master, and waits until it serves.
-    pub(super) fn start_first_keepalived(&self) -> Result<()> {
+    /// Stops a daemon, and runs the unit's `ExecStopPost`.
+    pub(super) fn stop_unit(&mut self, director: usize) -> Result<()> {
+        self.cluster.stop(director)?;
+        self.cluster.cli(director, &["close"]).map(drop)
+    }
+
+    /// The master of the first VIP.
+    pub(super) fn first_master(&self) -> usize {
         let master = self.setup.masters.values().next();
-        let master = self.directors().iter().position(|node| Some(&node.name) == master);
-        self.systemctl(master.expect("a master"), "enable --now keepalived")?;
+        self.directors().iter().position(|node| Some(&node.name) == master).expect("a master")
+    }
+
+    pub(super) fn start_first_keepalived(&self) -> Result<()> {
+        self.systemctl(self.first_master(), "enable --now keepalived")?;
         self.wait_for_service()
     }
 
@@ -189,13 +198,19 @@ impl Site {
 
     /// The output of `migrate status --json`, whatever its exit status.
     pub(super) fn report(&self) -> Value {
-        let node = &self.directors()[0];
-        let line = format!(
-            "'{}' --data-dir '{}' migrate status --json || true",
-            find_binary().expect("the binary").display(),
+        let json = self.shell(0, "leasehold migrate status --json || true").expect("a shell");
+        serde_json::from_str(&json).unwrap_or_default()
+    }
+
+    /// Runs commands as an operator types them, in a director's `/run`.
+    pub(super) fn shell(&self, director: usize, commands: &str) -> Result<String> {
+        let node = &self.directors()[director];
+        let script = format!(
+            "cd /run; PATH=/etc/lab:$PATH; leasehold() {{ '{}' --data-dir '{}' \"$@\"; }}\n{commands}",
+            find_binary()?.display(),
             node.data_dir.display()
         );
-        serde_json::from_str(&node.host.run("sh", &["-c", &line]).expect("sh")).unwrap_or_default()
+        node.host.run("sh", &["-ec", &script])
     }
 
     pub(super) fn wait_for_report(&self, is_right: impl Fn(&Value) -> bool) -> Result<Value> {
