@@ -76,18 +76,20 @@ fn run(
     let (mut before, mut pause, mut is_logged) = (Table::new(), SEARCH_INTERVAL, false);
     while requests.recv_timeout(pause) != Err(RecvTimeoutError::Disconnected) {
         let (begun, current) = (Instant::now(), table.borrow().clone());
-        match search(table, &before) {
+        let result = search(table, &before);
+        pause = SEARCH_INTERVAL.max(begun.elapsed() * SEARCH_SHARE);
+        match result {
             Ok(loads) => {
-                found.send_replace(loads);
+                found.send_replace(Loads { search_interval: pause, ..loads });
                 (before, is_logged) = (current, false);
             }
             Err(_) if is_logged => {}
             Err(error) => {
                 tracing::warn!(%error, "cannot search the conntrack table, so UDP clients may stay with a dead real server");
+                found.send_modify(|loads| loads.search_interval = Duration::MAX);
                 is_logged = true;
             }
         }
-        pause = SEARCH_INTERVAL.max(begun.elapsed() * SEARCH_SHARE);
     }
 }
 

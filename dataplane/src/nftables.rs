@@ -126,7 +126,7 @@ impl Nftables {
             }
         }
         self.connections.retain(|server, _| loads.by_server.contains_key(server));
-        Loads { replied: open.replied, ..loads }
+        Loads { by_server: loads.by_server, ..open }
     }
 
     /// Removes all services that are not in `table`.

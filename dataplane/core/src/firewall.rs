@@ -91,8 +91,10 @@ impl fmt::Display for Dropping {
 }
 
 /// The remedy where firewalld drops the NAT replies of IPVS, and the daemon leaves the sysctl alone.
-pub const SET_CONNTRACK: &str = "exempt all DR and TUN services from connection tracking, and run \
-                                 `sysctl -w net.ipv4.vs.conntrack=1`; see firewalls.md in the manual";
+pub const SET_CONNTRACK: &str = "on every director, exempt DR and TUN services from connection \
+    tracking, unless their real servers are directors; then put `ip_vs` in \
+    /etc/modules-load.d/ip_vs.conf and `net.ipv4.vs.conntrack=1` in /etc/sysctl.d/ip_vs.conf, and \
+    load both; see firewalls.md in the manual";
 
 /// What a director's firewalld does to the NAT services.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -119,6 +121,27 @@ impl FirewalldEffect {
             Self::NeedsConntrack
         } else {
             Self::MixedMethods
+        })
+    }
+
+    /// Whether the daemon sets the sysctl. Once it `has_set` it, working NAT services depend on it.
+    #[must_use]
+    pub fn sets_conntrack(self, has_set: bool, may_begin: bool) -> bool {
+        match self {
+            Self::Bypassed => false,
+            Self::NeedsConntrack => has_set || may_begin,
+            Self::MixedMethods => has_set,
+        }
+    }
+
+    /// The warning for a director that serves NAT while the sysctl is off.
+    #[must_use]
+    pub fn warning_without_conntrack(self) -> String {
+        self.warning().unwrap_or_else(|| {
+            format!(
+                "net.ipv4.vs.conntrack is 0, so by default firewalld drops the replies of NAT real \
+                 servers; {SET_CONNTRACK}"
+            )
         })
     }
 
@@ -159,6 +182,21 @@ mod tests {
         assert_eq!(effect(vec![nat.clone()], true), Some(FirewalldEffect::NeedsConntrack));
         assert_eq!(effect(vec![nat.clone()], false), Some(FirewalldEffect::Bypassed));
         assert_eq!(effect(vec![nat, direct], true), Some(FirewalldEffect::MixedMethods));
+    }
+
+    #[test]
+    fn a_direct_service_neither_sets_conntrack_nor_takes_it_away() {
+        assert!(FirewalldEffect::NeedsConntrack.sets_conntrack(false, true));
+        assert!(!FirewalldEffect::NeedsConntrack.sets_conntrack(false, false));
+        assert!(FirewalldEffect::MixedMethods.sets_conntrack(true, false));
+        assert!(!FirewalldEffect::MixedMethods.sets_conntrack(false, true));
+    }
+
+    #[test]
+    fn nat_alone_is_a_warning_only_without_conntrack() {
+        let effect = FirewalldEffect::NeedsConntrack;
+        assert_eq!(effect.warning(), None);
+        assert!(effect.warning_without_conntrack().ends_with(SET_CONNTRACK));
     }
 
     #[test]

@@ -27,7 +27,7 @@ type Pair = (IpAddr, SocketAddr);
 
 pub(super) async fn examine(settings: &Settings, config: &Config, status: &Status) -> Vec<Finding> {
     let mut found = firewalls(config);
-    found.extend(firewalld(config));
+    found.extend(firewalld(config, holds_nat(settings, config, status)));
     let held = held(settings, status);
     let here = pairs(config).into_iter().filter(|(vip, _)| held.contains(vip));
     found.extend(probe_return_paths(here.take(MAX_PROBES).collect()).await);
@@ -62,13 +62,26 @@ fn held(settings: &Settings, status: &Status) -> BTreeSet<IpAddr> {
     vips.filter_map(|vip| vip.split('/').next()?.parse().ok()).collect()
 }
 
-fn firewalld(config: &Config) -> Option<Finding> {
+fn holds_nat(settings: &Settings, config: &Config, status: &Status) -> bool {
+    let homes = config.vip_index();
+    let nat = config.virtual_servers.iter().filter(|server| nat_servers(server).next().is_some());
+    let names: BTreeSet<&str> =
+        nat.flat_map(|server| homes.of_server(server)).filter_map(|(_, name)| name).collect();
+    let instances = status.instances.iter().filter(|instance| names.contains(&*instance.name));
+    instances
+        .flat_map(|instance| instance.holders.iter().flatten().chain(&instance.holder))
+        .any(|holder| *holder == settings.name)
+}
+
+fn firewalld(config: &Config, holds_nat: bool) -> Option<Finding> {
     if !firewall::has_firewalld() {
         return None;
     }
     let effect = FirewalldEffect::of(config, ipvs::is_available())?;
-    let is_settled = effect == FirewalldEffect::MixedMethods && IpvsSysctl::CONNTRACK.is_on();
-    Some(Finding::warning("firewall", effect.warning().filter(|_| !is_settled)?))
+    let lacks_conntrack = holds_nat && !IpvsSysctl::CONNTRACK.is_on();
+    let text =
+        if lacks_conntrack { effect.warning_without_conntrack() } else { effect.warning()? };
+    Some(Finding::warning("firewall", text))
 }
 
 /// Finds forward chains that drop every packet. A chain that has rules is among the cluster's

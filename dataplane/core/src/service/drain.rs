@@ -16,6 +16,8 @@ pub struct Loads {
     pub has_traffic: bool,
     /// If packets are not counted: the services with a tracked connection that has had a reply.
     pub replied: BTreeSet<Key>,
+    /// The time between two searches for `replied`.
+    pub search_interval: Duration,
 }
 
 /// Connections to one real server.

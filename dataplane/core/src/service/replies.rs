@@ -11,6 +11,8 @@ use super::{Key, Load, Loads, Service, Table};
 /// A single connection may have been lost.
 const MIN_CONNECTIONS: u64 = 2;
 const REPLY_WITHIN: Duration = Duration::from_secs(5);
+/// nftables may count a connection this long after conntrack has shown its reply.
+const COUNTER_DELAY: Duration = Duration::from_secs(15);
 /// Without clients, nothing would show a repair.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(300);
 
@@ -24,6 +26,7 @@ struct Counts {
     connections: u64,
     out_packets: u64,
     last_connection: BootNanos,
+    last_tracked_reply: Option<BootNanos>,
     /// The connections since the last reply.
     unanswered: u64,
     /// When those reached [`MIN_CONNECTIONS`].
@@ -38,9 +41,16 @@ impl ReplyMonitor {
         for (key, service) in table.iter().filter(|(key, service)| expects_replies(key, service)) {
             let all = service.servers.iter().map(|server| (*key, server.address));
             let all = all.filter_map(|server| loads.by_server.get(&server).copied());
-            let traffic = all.fold(Load::default(), Load::plus).traffic;
+            let Load { traffic, inactive, .. } = all.fold(Load::default(), Load::plus);
             let counts = self.services.entry(*key).or_default();
-            if traffic.connections > counts.connections {
+            if loads.replied.contains(key) {
+                counts.last_tracked_reply = Some(now);
+            }
+            // A connection that the firewall drops leaves no conntrack entry. But a missing entry
+            // is evidence only if the searches are frequent enough to find every answered connection.
+            let has_evidence = (loads.search_interval < REPLY_WITHIN || inactive > 1)
+                && counts.last_tracked_reply.is_none_or(|at| now.since(at) > COUNTER_DELAY);
+            if has_evidence && traffic.connections > counts.connections {
                 counts.unanswered += traffic.connections - counts.connections;
                 counts.last_connection = now;
             }
@@ -75,6 +85,15 @@ mod tests {
 
     /// Each step has the time, the connections and the reply packets so far.
     fn silences(lb_kind: Forward, steps: &[(u64, u64, u64)]) -> Vec<u64> {
+        silences_with(lb_kind, steps, |_, _, _| ())
+    }
+
+    /// `search` adds what conntrack shows at a time.
+    fn silences_with(
+        lb_kind: Forward,
+        steps: &[(u64, u64, u64)],
+        search: impl Fn(u64, Key, &mut Loads),
+    ) -> Vec<u64> {
         let server = VirtualServer { lb_kind, ..server("10.0.0.1:80", &["10.0.1.1:80"]) };
         let (config, health) = (config(vec![server]), Health::default());
         let table = desired(&config, &groups(), &open(&[1]), &health, &Default::default());
@@ -83,7 +102,8 @@ mod tests {
         let silent = steps.iter().filter(|&&(time, connections, out_packets)| {
             let traffic = Traffic { connections, out_packets, ..Traffic::default() };
             let by_server = [(real, Load { traffic, ..Load::default() })].into();
-            let loads = Loads { by_server, ..Loads::default() };
+            let mut loads = Loads { by_server, ..Loads::default() };
+            search(time, real.0, &mut loads);
             !monitor.handle_loads(&table, &loads, seconds(time)).is_empty()
         });
         silent.map(|(time, ..)| *time).collect()
@@ -94,6 +114,27 @@ mod tests {
         let steps = [(0, 5, 9), (1, 6, 9), (10, 7, 9), (14, 7, 9), (15, 7, 9), (16, 9, 10)];
         assert_eq!(silences(Forward::Nat, &steps), [15]);
         assert!(silences(Forward::Dr, &steps).is_empty());
+    }
+
+    #[test]
+    fn answered_connections_that_are_counted_late_are_no_silence() {
+        let steps = [(0, 0, 0), (15, 2, 0), (20, 2, 0), (30, 4, 0), (35, 4, 0)];
+        let found = silences_with(Forward::Nat, &steps, |time, key, loads| {
+            loads.replied.extend((time == 0).then_some(key));
+        });
+        assert_eq!(found, [35]);
+    }
+
+    #[test]
+    fn rare_searches_must_find_unanswered_connections() {
+        let steps = [(0, 2, 0), (5, 2, 0), (30, 4, 0), (35, 4, 0)];
+        let found = silences_with(Forward::Nat, &steps, |time, _, loads| {
+            loads.search_interval = Duration::from_secs(30);
+            for load in loads.by_server.values_mut().filter(|_| time >= 30) {
+                load.inactive = 2;
+            }
+        });
+        assert_eq!(found, [35]);
     }
 
     #[test]

@@ -177,22 +177,10 @@ impl<'a> Comparison<'a> {
     /// that reports no [`Connectivity`].
     fn troubles(&self, slot: &Slot<'_>, candidacies: &[Candidacy]) -> Vec<Option<Trouble>> {
         let members = &slot.members;
-        let own = |(director, candidacy): (&Director<'_>, &Candidacy)| {
+        let own = |director: &Director<'_>| {
             let ways = ways(director).filter(|_| !slot.excludes(director.name))?;
             let holds = slot.holder == Some(director.node);
-            let needs = |lack: &&ConnectivityFault| slot.is_hit_by(lack, director.name);
-            let judge = |lack: &ConnectivityFault| match lack.cut_off {
-                true => (Health::Ineligible, lack.condition()),
-                false if holds && self.serves_despite(lack, slot) => {
-                    (Health::Healthy, lack.condition())
-                }
-                false => (Health::Suspect, lack.condition()),
-            };
-            let lacks = ways.lacks.iter().filter(needs).filter(|lack| !self.all_have(lack, slot));
-            let lacks = lacks.filter(|lack| {
-                !lack.firewall || self.has_equal_without(lack, candidacy, candidacies)
-            });
-            let worst = lacks.map(judge).max();
+            let worst = self.worst_fault(director, slot, |lack| !lack.firewall);
             // A standby that is still checking ranks lower, unless it is known to be cut off.
             if ways.looking && !holds && !matches!(worst, Some((Health::Ineligible, _))) {
                 let why = "it has not checked its routes and links yet";
@@ -200,8 +188,7 @@ impl<'a> Comparison<'a> {
             }
             Some(worst)
         };
-        let mut all: Vec<Option<Trouble>> =
-            self.directors.iter().zip(candidacies).map(own).collect();
+        let mut all: Vec<Option<Trouble>> = self.directors.iter().map(own).collect();
         if !self.links.is_empty() {
             let links: BTreeSet<_> =
                 members.iter().flat_map(|(_, instance)| self.links_of(instance)).collect();
@@ -211,23 +198,59 @@ impl<'a> Comparison<'a> {
                 }
             }
         }
+        self.add_firewall_guesses(slot, candidacies, &mut all);
         all
     }
 
-    /// Whether a healthy director with the priority of `own` is free of `lack`.
-    fn has_equal_without(
+    /// The worst fault that `counts`, among those that hit `slot` and that not all directors have.
+    fn worst_fault(
         &self,
-        lack: &ConnectivityFault,
-        own: &Candidacy,
-        all: &[Candidacy],
-    ) -> bool {
-        let is_free =
-            |ways: &Connectivity| !ways.lacks.iter().any(|other| other.is_same_problem(lack));
-        self.directors.iter().zip(all).any(|(rival, Candidacy { rank, .. })| {
-            rank.health == Health::Healthy
-                && rank.priority == own.rank.priority
-                && ways(rival).is_some_and(is_free)
-        })
+        director: &Director<'_>,
+        slot: &Slot<'_>,
+        counts: impl Fn(&ConnectivityFault) -> bool,
+    ) -> Trouble {
+        let holds = slot.holder == Some(director.node);
+        let judge = |lack: &ConnectivityFault| match lack.cut_off {
+            true => (Health::Ineligible, lack.condition()),
+            false if holds && self.serves_despite(lack, slot) => {
+                (Health::Healthy, lack.condition())
+            }
+            false => (Health::Suspect, lack.condition()),
+        };
+        let lacks = ways(director)?.lacks.iter().filter(|lack| slot.is_hit_by(lack, director.name));
+        lacks.filter(|lack| counts(lack) && !self.all_have(lack, slot)).map(judge).max()
+    }
+
+    /// A guess counts only beside a director of the same priority that is free of it, and that is
+    /// healthy in its connectivity too.
+    fn add_firewall_guesses(
+        &self,
+        slot: &Slot<'_>,
+        candidacies: &[Candidacy],
+        troubles: &mut [Option<Trouble>],
+    ) {
+        let is_harmless = |trouble: &Trouble| {
+            trouble.as_ref().is_none_or(|(health, _)| *health == Health::Healthy)
+        };
+        let all = || self.directors.iter().zip(candidacies);
+        let healthy: Vec<_> = all()
+            .zip(troubles.iter())
+            .filter(|((_, rival), trouble)| {
+                rival.rank.health == Health::Healthy && trouble.as_ref().is_some_and(is_harmless)
+            })
+            .filter_map(|((director, rival), _)| Some((rival.rank.priority, ways(director)?)))
+            .collect();
+        for ((director, own), trouble) in all().zip(troubles) {
+            let Some(worst) = trouble.as_mut().filter(|worst| is_harmless(worst)) else { continue };
+            let guess = self.worst_fault(director, slot, |lack| {
+                lack.firewall
+                    && healthy.iter().any(|(priority, rival)| {
+                        *priority == own.rank.priority
+                            && !rival.lacks.iter().any(|other| other.is_same_problem(lack))
+                    })
+            });
+            *worst = worst.take().max(guess);
+        }
     }
 
     /// Whether the holder is taken to serve, although it reports `lack`. A client check passes
@@ -359,6 +382,7 @@ pub fn complaints(ways: &Connectivity, name: impl Fn(NodeId) -> String) -> BTree
             )
         })
     };
-    let lacks = ways.lacks.iter().map(|lack| lack.condition().text());
+    let lacks = ways.lacks.iter().filter(|lack| !(lack.firewall && lack.is_hidden));
+    let lacks = lacks.map(|lack| lack.condition().text());
     lacks.chain(ways.hearing.iter().filter_map(lost)).collect()
 }

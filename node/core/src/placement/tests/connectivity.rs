@@ -278,3 +278,26 @@ fn a_passing_client_check_outranks_a_new_guess_about_the_firewall() {
     ways(&mut world, 1).lacks[0].firewall = true;
     assert_eq!(world.place(), Placement::default());
 }
+
+#[test]
+fn a_guess_about_the_firewall_does_not_count_beside_an_equal_without_a_route() {
+    let mut world = World::of(&[100, 100, 50]);
+    lacks(&mut world, 1, false);
+    ways(&mut world, 1).lacks[0].firewall = true;
+    lacks(&mut world, 2, false);
+    ways(&mut world, 3);
+    assert_eq!(world.decisions(), grant(1, Cause::Created));
+}
+
+#[test]
+fn a_disproved_guess_excuses_a_standby_with_the_same_firewall() {
+    let mut world = World::of(&[100, 100]);
+    world.held_by(1);
+    for node in [1, 2] {
+        lacks(&mut world, node, false);
+        ways(&mut world, node).lacks[0].firewall = true;
+    }
+    ways(&mut world, 1).lacks[0].is_hidden = true;
+    assert!(!world.explain().contains("no route"), "{}", world.explain());
+    assert!(crate::placement::complaints(ways(&mut world, 1), |_| String::new()).is_empty());
+}

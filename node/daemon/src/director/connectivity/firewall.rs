@@ -56,26 +56,27 @@ impl FirewallCheck {
                 examples.entry(key).or_insert((server.protocol, real.address));
             }
         }
-        // `None` where a client check has disproved the guess.
+        // A disproved guess is only hidden, so that it still excuses standbys with the same policy.
         let mut places = BTreeMap::new();
         for (key, instance) in config.instances_at(name) {
             let has_passed = state.groups.get(key).is_some_and(|group| self.passed.contains(group));
             for (interface, network, _) in networks(instance, name) {
                 if let Some(example) = examples.get(&(key.as_str(), Family::of(network.address))) {
-                    let place = places.entry((interface, network)).or_insert(Some(*example));
-                    place.take_if(|_| has_passed);
+                    let (_, is_hidden) =
+                        places.entry((interface, network)).or_insert((*example, false));
+                    *is_hidden |= has_passed;
                 }
             }
         }
-        let faults = places.into_iter().filter_map(|((interface, network), example)| {
-            let (protocol, real) = example?;
+        let faults = places.into_iter().filter_map(|((interface, network), place)| {
+            let ((protocol, real), is_hidden) = place;
             let chain = chains.iter().find(|chain| chain.concerns(Family::of(network.address)))?;
             let problem = Problem::new(
                 format!("the firewall may drop NAT traffic: {chain} has the policy drop"),
                 chain.remedy(protocol, real) + "; a passing `client_check` ends this notice",
             );
             let fault = ConnectivityFault::new(interface, network, false, problem);
-            Some(ConnectivityFault { firewall: true, ..fault })
+            Some(ConnectivityFault { firewall: true, is_hidden, ..fault })
         });
         faults.collect()
     }

@@ -34,6 +34,7 @@ impl Forwarding {
     /// Checks forwarding again if that is due, and logs newly affected groups.
     pub(crate) fn poll(&mut self, state: &State) {
         if !state.config.virtual_servers.iter().any(translates) {
+            self.needs_conntrack = false;
             return self.groups.clear();
         }
         if self.polled_at.is_none_or(|at| at.elapsed() >= SETTINGS_POLL_INTERVAL) {
@@ -51,11 +52,12 @@ impl Forwarding {
     }
 
     /// Whether IPVS should keep conntrack entries, so that firewalld passes the replies. That could
-    /// break other programs' services, if it `has_others`. But neither a later service of theirs nor a
+    /// break other programs' services, if it `has_others`. But neither a later service nor a
     /// reload of firewalld takes the entries away from ours.
     pub(super) fn needs_conntrack(&mut self, config: &Config, has_others: bool) -> bool {
-        self.needs_conntrack = (self.needs_conntrack || (self.has_firewalld && !has_others))
-            && FirewalldEffect::of(config, true) == Some(FirewalldEffect::NeedsConntrack);
+        let may_begin = self.has_firewalld && !has_others;
+        self.needs_conntrack = FirewalldEffect::of(config, true)
+            .is_some_and(|effect| effect.sets_conntrack(self.needs_conntrack, may_begin));
         self.needs_conntrack
     }
 

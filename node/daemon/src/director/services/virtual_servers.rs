@@ -277,7 +277,10 @@ impl VirtualServers {
 
     /// No service fails without this sysctl, because the operator's own rules may pass the replies.
     fn pass_firewalld(&mut self, config: &Config, has_others: bool) {
-        if self.is_ipvs() && self.forwarding.needs_conntrack(config, has_others) {
+        if self.is_ipvs()
+            && !self.table.is_empty()
+            && self.forwarding.needs_conntrack(config, has_others)
+        {
             self.sysctls.push(IpvsSysctl::CONNTRACK);
             if let Err(error) = IpvsSysctl::CONNTRACK.switch_on(&mut self.journal) {
                 tracing::debug!(%error, "firewalld may drop the replies of NAT real servers");
