@@ -11,8 +11,8 @@ use netlink_packet_route::route::{
 };
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
 
-/// No route of the host has this metric, so the kernel never merges the two, and prefers the host's.
-const METRIC: u32 = 0xffff_fe00;
+/// Next to the kernel's 256, so that the two are never merged, and ahead of a static route's 1024.
+const METRIC: u32 = 257;
 
 /// The route to the network of some IPv6 VIPs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
