@@ -3,6 +3,8 @@
 //! Missing adverts prove nothing: they may go to other peers, have another password, or end at a
 //! macvlan. So while a director gets none, it probes the VIPs on the link.
 
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::time::Duration;
 
 use leasehold_dataplane_core::vrrp::LeaseState;
@@ -12,6 +14,16 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// After this many advert intervals, a backup of any priority has replaced a dead master.
 const ELECTION_INTERVALS: u32 = 4;
+
+/// Where another program on this host has bound a VIP.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Claim {
+    /// On another interface, such as `lo`, or on a link that is down. It bars only this director.
+    OffLink,
+    OnLink,
+}
+
+pub type ClaimedVips = BTreeMap<IpAddr, Claim>;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Finding {
@@ -92,7 +104,15 @@ impl ForeignUse {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
+    use leasehold_model::{Cause, Eligibility, Epoch, ForeignRouter, GroupId};
+    use leasehold_node_config::document::parse_toml;
+    use leasehold_raft_core::state::{Lease, State};
+
     use super::*;
+    use crate::member::synced_groups;
+    use crate::notify::{Facts, LeftTo};
 
     const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -124,5 +144,42 @@ mod tests {
         assert!(vips.is_in_use(), "that probe is too old");
         vips.handle_probe(false, INTERVAL, at(2));
         assert!(!vips.is_in_use());
+    }
+
+    /// Two free instances that yield. Only the second has had a holder.
+    fn half_taken_over() -> State {
+        let (mut state, mut text) = (State::default(), String::new());
+        for (id, name, cause) in [(1, "a", Cause::Created), (2, "b", Cause::Yielded)] {
+            text += &format!(
+                "[instance.{name}]\nvirtual_router_id = {id}\ninterface = 'eth0'\npriority = 100\n\
+                 foreign_master = 'yield'\nvirtual_ipaddress = ['192.0.2.{id}/24']\n"
+            );
+            Arc::make_mut(&mut state.groups).insert(name.to_owned(), GroupId(id));
+            let lease =
+                Lease { holder: None, epoch: Epoch(1), since_unix_ms: 0, cause, handover: None };
+            state.leases.insert(GroupId(id), lease);
+        }
+        state.config = Arc::new(parse_toml("a.toml", &text).0.unwrap());
+        state
+    }
+
+    #[test]
+    fn only_an_instance_that_awaits_its_takeover_is_left_out_of_connection_sync() {
+        assert_eq!(synced_groups(&half_taken_over()), [GroupId(2)].into());
+    }
+
+    #[test]
+    fn after_a_first_grant_notifications_resume_once_no_router_is_found() {
+        let (state, mut report) = (half_taken_over(), Eligibility::default());
+        for listens in [true, false] {
+            for name in ["a", "b"] {
+                let router = ForeignRouter { listens, ..ForeignRouter::default() };
+                report.foreigners.insert(name.to_owned(), router);
+            }
+            let mut facts = Facts::gather(&state.config, "ds1", &report, |_| None, |_| None);
+            facts.mark_left(&state, "ds1", &report, &ClaimedVips::new());
+            let left: Vec<_> = facts.units.iter().map(|unit| unit.left).collect();
+            assert_eq!(left, [Some(LeftTo::Unknown), listens.then_some(LeftTo::Unknown)]);
+        }
     }
 }

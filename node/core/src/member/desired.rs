@@ -110,6 +110,17 @@ pub fn awaits_takeover(state: &State, name: &str) -> bool {
     })
 }
 
+/// The groups whose services a standby has with connection sync. Those of an instance that awaits
+/// its takeover may be keepalived's.
+#[must_use]
+pub fn synced_groups(state: &State) -> BTreeSet<GroupId> {
+    let mut groups: BTreeSet<_> = state.groups.values().copied().collect();
+    for (_, group) in state.groups.iter().filter(|(name, _)| awaits_takeover(state, name)) {
+        groups.remove(group);
+    }
+    groups
+}
+
 /// Whether the instance yields to a VRRP master outside the cluster (`foreign_master = yield`).
 pub fn yields(instance: &Instance) -> bool {
     instance.adverts.foreign_master == ForeignMaster::Yield

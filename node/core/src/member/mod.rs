@@ -38,7 +38,8 @@ use planner::Planner;
 use via_leader::Protocol;
 
 pub use desired::{
-    Desired, GroupPlan, awaits_takeover, bindings, instances_of, is_left_to_others, places, yields,
+    Desired, GroupPlan, awaits_takeover, bindings, instances_of, is_left_to_others, places,
+    synced_groups, yields,
 };
 pub use handover::Handover;
 

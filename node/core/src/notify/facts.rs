@@ -1,19 +1,19 @@
 //! The notifier's input: this director's current state, built from the configuration and the
 //! director's eligibility report.
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use leasehold_model::{
-    Cause, Code, Config, Eligibility, Epoch, GroupId, Instance, NodeId, Notify, Revision, Role,
-    Unit,
+    Cause, Code, Config, Eligibility, Epoch, ForeignRouter, GroupId, Instance, NodeId, Notify,
+    Revision, Role, Unit,
 };
 use leasehold_raft_core::state::State;
 
 use super::Kind;
-use crate::member::yields;
+use crate::member::{awaits_takeover, yields};
 use crate::placement::{Comparison, Director, Lag, Slot, describe_bar};
+use crate::yielding::ClaimedVips;
 
 /// A snapshot of all instances and sync groups at this director.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -131,7 +131,7 @@ impl Facts {
         state: &State,
         director: &str,
         report: &Eligibility,
-        claims: &BTreeSet<IpAddr>,
+        claims: &ClaimedVips,
     ) {
         if state.holds_notifications_back(director) {
             return self.units.iter_mut().for_each(|unit| unit.left = Some(LeftTo::ThisHost));
@@ -141,13 +141,16 @@ impl Facts {
             let holder = holder.and_then(|node| state.members.get(&node));
             let left_to = |member: &MemberFacts| {
                 state.config.instances.get(&member.name).filter(|instance| yields(instance))?;
-                if member.vips.iter().any(|vip| claims.contains(vip)) {
+                if member.vips.iter().any(|vip| claims.contains_key(vip)) {
                     return Some(LeftTo::ThisHost);
                 }
+                // The first takeover begins with MASTER.
+                let is_vacant = holder.is_none() && !awaits_takeover(state, &member.name);
                 // Without an entry the daemon has just started, and `holder` may be outdated.
                 match report.foreigners.get(&member.name) {
                     Some(_) if holder.is_some_and(|holder| holder.name != director) => None,
                     Some(router) if router.in_use => Some(LeftTo::OtherHost),
+                    Some(ForeignRouter { master: None, listens: false, .. }) if is_vacant => None,
                     Some(_) | None => Some(LeftTo::Unknown),
                 }
             };

@@ -214,9 +214,11 @@ fn why_yielding(director: &Director<'_>, slot: &Slot<'_>) -> Option<String> {
     }
     // If `foreigners` has no entry, the director does not know the instance yet.
     let report = slot.report_of(director)?;
+    // A holder's report may date from before its grant. It gives up a claimed VIP by itself.
+    let holds = slot.holder == Some(director.node) && !slot.over;
     let listens = slot.members.iter().any(|(name, instance)| {
         instance.adverts.foreign_master == ForeignMaster::Yield
-            && report.foreigners.get(*name).is_none_or(|router| router.listens)
+            && report.foreigners.get(*name).is_none_or(|router| router.listens && !holds)
     });
     listens.then(|| "still listening for their adverts".to_owned())
 }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::time::Duration;
 
 use leasehold_dataplane_core::frame::Mac;
 use leasehold_dataplane_core::plan::remote_address;
@@ -15,9 +16,12 @@ type Answers = BTreeMap<IpAddr, BTreeSet<Mac>>;
 /// The host parts of the sample addresses repeat these bytes, so they lie far apart.
 const SAMPLE_PATTERNS: [u8; 3] = [0x35, 0x9a, 0xd3];
 
-/// The added VIPs of one interface, each with its network.
+/// A proxy may delay its replies; Linux does so by up to 0.8 s.
+const PROXY_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// VIPs of one interface, each with its network.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AddedVips(BTreeMap<IpAddr, Network>);
+pub struct LinkVips(BTreeMap<IpAddr, Network>);
 
 /// The added VIPs for which nobody should answer yet, by the interface of `director`. `retiring` are
 /// the removed VIPs that their last holder may still serve.
@@ -27,11 +31,11 @@ pub fn added_vips(
     after: &Config,
     director: &str,
     retiring: &BTreeSet<IpAddr>,
-) -> BTreeMap<String, AddedVips> {
+) -> BTreeMap<String, LinkVips> {
     let old = before.instances.values();
     let known: BTreeSet<Zoned> =
         old.flat_map(|old| old.vips().map(|vip| old.zoned_at(vip, director))).collect();
-    let mut added: BTreeMap<String, AddedVips> = BTreeMap::new();
+    let mut added: BTreeMap<String, LinkVips> = BTreeMap::new();
     for (_, instance) in after.instances_at(director) {
         let yields = instance.adverts.foreign_master == ForeignMaster::Yield;
         if yields || instance.shared || instance.cloud.is_some() {
@@ -48,15 +52,41 @@ pub fn added_vips(
     added
 }
 
-impl AddedVips {
+impl LinkVips {
+    /// All the VIPs that `director` would have on `interface`.
+    #[must_use]
+    pub fn of(config: &Config, director: &str, interface: &str) -> Self {
+        let all = config.instances.values().flat_map(|instance| networks(instance, director));
+        let here = all.filter(|(name, ..)| *name == interface);
+        Self(here.map(|(_, network, vip)| (vip.address, network)).collect())
+    }
+
+    /// The machines that answer for the `asked` VIPs in `timeout`, without proxies. `ask` probes
+    /// addresses, and waits the given time for replies.
+    ///
+    /// # Errors
+    /// If `ask` fails.
+    pub fn owners<E>(
+        &self,
+        asked: &[IpAddr],
+        timeout: Duration,
+        ask: impl Fn(&[IpAddr], Duration) -> Result<Answers, E>,
+    ) -> Result<Answers, E> {
+        let answered = ask(asked, timeout)?;
+        if answered.is_empty() {
+            return Ok(answered);
+        }
+        let probed = ask(&self.proxy_probes(&answered), PROXY_REPLY_TIMEOUT)?;
+        Ok(self.without_proxies(answered, &probed))
+    }
+
     #[must_use]
     pub fn addresses(&self) -> Vec<IpAddr> {
         self.0.keys().copied().collect()
     }
 
     /// The addresses to probe next, to tell the owners of the `answered` VIPs from proxies.
-    #[must_use]
-    pub fn proxy_probes(&self, answered: &Answers) -> Vec<IpAddr> {
+    fn proxy_probes(&self, answered: &Answers) -> Vec<IpAddr> {
         let of_vip =
             |vip: &IpAddr| self.samples(*vip).into_iter().chain([remote_address(vip.is_ipv4())]);
         Vec::from_iter(BTreeSet::from_iter(answered.keys().flat_map(of_vip)))
@@ -64,8 +94,7 @@ impl AddedVips {
 
     /// Removes the machines that answer for every address, going by the answers to the
     /// [`proxy_probes`](Self::proxy_probes).
-    #[must_use]
-    pub fn without_proxies(&self, mut answered: Answers, probed: &Answers) -> Answers {
+    fn without_proxies(&self, mut answered: Answers, probed: &Answers) -> Answers {
         answered.retain(|vip, macs| {
             macs.retain(|mac| {
                 let answers =
@@ -111,7 +140,7 @@ mod tests {
         read(&WEB.replace("2.2/24", "2.7/24"))
     }
 
-    fn added(after: &Config, retiring: &[IpAddr]) -> Option<AddedVips> {
+    fn added(after: &Config, retiring: &[IpAddr]) -> Option<LinkVips> {
         added_vips(&read(WEB), after, "ds1", &retiring.iter().copied().collect()).remove("eth0")
     }
 
@@ -138,5 +167,20 @@ mod tests {
             vips.without_proxies(answered, &probed),
             Answers::from([(NEW, [server].into())])
         );
+    }
+
+    #[test]
+    fn a_proxy_for_the_subnet_is_no_owner_but_a_router_with_many_vips_is() {
+        let is_owned = |config: &Config| {
+            let ask = |addresses: &[IpAddr], _: Duration| {
+                let near = addresses.iter().filter(|address| **address != remote_address(true));
+                Ok::<Answers, ()>(near.map(|address| (*address, [Mac([2; 6])].into())).collect())
+            };
+            let vips = LinkVips::of(config, "ds1", "eth0");
+            vips.owners(&[NEW], Duration::ZERO, ask).unwrap().contains_key(&NEW)
+        };
+        assert!(!is_owned(&with_new_vip()));
+        let samples = r#"2.7/24", "192.0.2.53/24", "192.0.2.154/24"#;
+        assert!(is_owned(&read(&WEB.replace("2.2/24", samples))));
     }
 }

@@ -21,7 +21,7 @@ mod tests;
 
 use serde::{Deserialize, Serialize};
 
-pub use added_vips::{AddedVips, added_vips};
+pub use added_vips::{LinkVips, added_vips};
 pub use compare::changes;
 pub use interfaces::missing_interfaces;
 pub use moves::ClusterView;

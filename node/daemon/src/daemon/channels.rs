@@ -2,7 +2,6 @@
 //! and the threads' input structs use the same field names.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 
 use leasehold_dataplane::links::Link;
 use leasehold_dataplane::service::Health;
@@ -12,6 +11,7 @@ use leasehold_node_core::member::{Desired, Handover, OpenLeases};
 use leasehold_node_core::other_clusters::Clearance;
 use leasehold_node_core::renewals::{Liveness, PathStatus};
 use leasehold_node_core::tracking::Facts;
+use leasehold_node_core::yielding::ClaimedVips;
 use tokio::sync::watch;
 
 use crate::director::adverts::Farewells;
@@ -49,7 +49,7 @@ pub(super) struct Channels {
     /// kernel → cloud, holder probe: the leases under which all VIPs were bound.
     pub(super) taken: Latest<BTreeMap<GroupId, Epoch>>,
     /// kernel → vrrp: the VIPs that another program on this machine has bound.
-    pub(super) claims: Latest<BTreeSet<IpAddr>>,
+    pub(super) claims: Latest<ClaimedVips>,
     /// kernel → vrrp: the interfaces of this machine.
     pub(super) interfaces: Latest<BTreeMap<String, Link>>,
     /// vrrp → lease: the adverts that the guard sends if the daemon dies.

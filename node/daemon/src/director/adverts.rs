@@ -17,6 +17,7 @@ use leasehold_model::{
     VrrpVersion,
 };
 use leasehold_node_core::placement;
+use leasehold_node_core::yielding::{Claim, ClaimedVips};
 use serde::{Deserialize, Serialize};
 
 use super::hmac_keys::HmacKeys;
@@ -169,9 +170,9 @@ impl AdvertParams {
         Some(Authenticator::new(self.hmac.clone()?.loaded.ok()?, self.interval_ms))
     }
 
-    /// Whether the instance advertises any of `addresses`.
-    pub(crate) fn has_any(&self, addresses: &BTreeSet<IpAddr>) -> bool {
-        self.addresses.iter().any(|address| addresses.contains(address))
+    /// The greatest claim on any of the advertised addresses.
+    pub(crate) fn claim(&self, claims: &ClaimedVips) -> Option<Claim> {
+        self.addresses.iter().filter_map(|address| claims.get(address)).max().copied()
     }
 
     /// The settings for the VRRP state machine. `heard` is the highest authentication sequence

@@ -12,7 +12,7 @@ use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::fence::{Fence, FenceError, Gate, boot_now};
 use leasehold_dataplane::plan::Bound;
 use leasehold_model::{BootNanos, GroupId, Instance, NodeId, Zoned};
-use leasehold_node_core::member::{Fenced, yields};
+use leasehold_node_core::member::Fenced;
 use leasehold_raft::identity::Directory;
 use leasehold_raft::state::State;
 use leasehold_raft::store;
@@ -28,17 +28,7 @@ pub async fn unbind(directory: &Directory) -> anyhow::Result<()> {
         return Ok(());
     }
     let state = store::last_state(&directory.store()).await?;
-    let mut vips = bindable(&state, directory.settings().node);
-    // Keep the addresses of a program that an instance yields to.
-    let yielding = state.config.instances.values().filter(|instance| yields(instance));
-    let yielding: BTreeSet<_> = yielding.flat_map(Instance::vips).map(|vip| vip.address).collect();
-    if !yielding.is_empty() {
-        for bound in Addresses::open()?.read().await? {
-            if bound.own && yielding.contains(&bound.address) {
-                vips.remove(&bound.address);
-            }
-        }
-    }
+    let vips = bindable(&state, directory.settings().node);
     let stripped = leasehold_dataplane::strip(None, &vips).await;
     stripped.map(drop).context("unbinding the VIPs left by a previous run")
 }

@@ -148,7 +148,8 @@ fn adverts() -> Settings<Adverts> {
         /// Leaves the pseudo-header out of the checksum of VRRPv3 over IPv4, as some routers do.
         v3_checksum_as_v2: boolean(),
         /// What to do about a VRRP router outside the cluster that has the same VRID. `"yield"`
-        /// gives up the VIPs while that router sends adverts with a higher priority.
+        /// gives up the VIPs while that router sends adverts with an equal or higher priority.
+        /// It also takes no VIP that a router without valid adverts has bound or answers for.
         foreign_master: choice([("warn", ForeignMaster::Warn), ("yield", ForeignMaster::Yield)]),
         /// Signs adverts as keepalived 2.4.2 and later do.
         auth_hmac: auth_hmac().optional(),

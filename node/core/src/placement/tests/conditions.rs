@@ -286,3 +286,15 @@ fn no_director_takes_a_vip_from_a_router_that_none_hears() {
     hears(&mut world, 1, 95);
     assert_eq!(world.decisions(), grant(1, Cause::Created), "a lower master can be preempted");
 }
+
+#[test]
+fn a_probe_from_before_the_grant_does_not_evict_the_holder() {
+    let mut world = World::of(&[100, 90]);
+    let group = &mut world.groups[0];
+    group.instance.adverts.foreign_master = ForeignMaster::Yield;
+    (group.holder, group.over) = (Some(NodeId(1)), false);
+    quiet(&mut world, 2);
+    let probing = ForeignRouter { listens: true, ..ForeignRouter::default() };
+    world.report(1).foreigners.insert("web".to_owned(), probing);
+    assert_eq!(world.decisions(), vec![]);
+}

@@ -12,15 +12,13 @@ use leasehold_dataplane::links::Link;
 use leasehold_dataplane::pace::{Pace, Purpose};
 use leasehold_dataplane::probe::{Answers, Pacing, who_answers};
 use leasehold_model::Config;
-use leasehold_node_core::plan::{AddedVips, added_vips};
+use leasehold_node_core::plan::added_vips;
 use leasehold_node_core::timers::PREFLIGHT_CHECK_WITHIN;
 use leasehold_raft::state::State;
 
 /// Each address is probed this often, since a frame may be lost.
 const ROUNDS: usize = 2;
 const REPLY_TIMEOUT: Duration = Duration::from_millis(200);
-/// A proxy may delay its replies; Linux does so by up to 0.8 s.
-const PROXY_REPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// With a pace, only the VIPs that fit into a round of this length are probed.
 const ROUND_TIME: Duration = Duration::from_secs(2);
 
@@ -61,7 +59,8 @@ pub(crate) async fn probe(
         }
         let prober = Prober { interface, pace: pace.clone(), own: own.clone(), until };
         probes.push(tokio::task::spawn_blocking(move || {
-            (prober.owners(&vips, &asked), prober.interface)
+            let owners = vips.owners(&asked, REPLY_TIMEOUT, |all, wait| prober.ask(all, wait));
+            (owners, prober.interface)
         }));
     }
     for (owners, interface) in try_join_all(probes).await? {
@@ -110,12 +109,6 @@ struct Prober {
 }
 
 impl Prober {
-    fn owners(&self, vips: &AddedVips, asked: &[IpAddr]) -> anyhow::Result<Answers> {
-        let answered = self.ask(asked, REPLY_TIMEOUT)?;
-        let probed = self.ask(&vips.proxy_probes(&answered), PROXY_REPLY_TIMEOUT)?;
-        Ok(vips.without_proxies(answered, &probed))
-    }
-
     /// `last_timeout` is the wait after the last round.
     fn ask(&self, addresses: &[IpAddr], last_timeout: Duration) -> anyhow::Result<Answers> {
         let mut all = Answers::new();

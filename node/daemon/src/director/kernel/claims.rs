@@ -5,28 +5,30 @@
 //! it binds. The program does receive our adverts. It takes a VIP only if its priority is higher or
 //! no master is advertising.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use leasehold_dataplane::Kernel;
+use leasehold_dataplane::links::{self, Link};
 use leasehold_dataplane::plan::Bound;
-use leasehold_model::{Config, Instance, Zoned};
+use leasehold_model::{Config, Zoned};
 use leasehold_node_core::member::yields;
 use leasehold_node_core::serving::Pass;
+use leasehold_node_core::yielding::{Claim, ClaimedVips};
 use tokio::sync::watch;
 
 use crate::support::wake;
 
 pub(super) struct Claims {
     /// The VIPs that the other program has bound, published to the vrrp thread.
-    published: watch::Sender<BTreeSet<IpAddr>>,
+    published: watch::Sender<ClaimedVips>,
     /// The VIPs that the other program has bound and that the fence does not block.
     free: BTreeSet<IpAddr>,
 }
 
 impl Claims {
-    pub(super) fn new(published: watch::Sender<BTreeSet<IpAddr>>) -> Self {
+    pub(super) fn new(published: watch::Sender<ClaimedVips>) -> Self {
         Self { published, free: BTreeSet::new() }
     }
 
@@ -36,11 +38,16 @@ impl Claims {
         &mut self,
         audit: &mut Pass,
         config: &Config,
+        director: &str,
         kernel: &Kernel,
     ) -> Vec<Bound> {
         let instances = config.instances.values().filter(|instance| yields(instance));
-        let vips: BTreeSet<IpAddr> =
-            instances.flat_map(Instance::vips).map(|vip| vip.address).collect();
+        let mut vips: BTreeMap<IpAddr, Vec<&str>> = BTreeMap::new();
+        for instance in instances {
+            for vip in instance.vips() {
+                vips.entry(vip.address).or_default().push(instance.interface_of(vip, director));
+            }
+        }
         let mut bound = Vec::new();
         if !vips.is_empty() {
             match kernel.addresses.read().await {
@@ -53,7 +60,7 @@ impl Claims {
                 }
             }
         }
-        bound.retain(|entry| entry.own && vips.contains(&entry.address));
+        bound.retain(|entry| entry.own && vips.contains_key(&entry.address));
         let free = bound.iter().filter(|entry| !audit.vips.contains(&entry.vip()));
         let unfenced = free.clone().filter(|entry| !self.free.contains(&entry.address));
         let unfenced = unfenced.cloned().collect();
@@ -63,7 +70,18 @@ impl Claims {
         for vip in &theirs {
             Arc::make_mut(&mut audit.vips).remove(vip);
         }
-        let claimed = bound.iter().map(|entry| entry.address).collect();
+        let mut claimed = ClaimedVips::new();
+        if !bound.is_empty() {
+            let links = links::list(kernel.addresses.handle()).await.ok();
+            for entry in &bound {
+                // In doubt, the other program serves the VIP.
+                let claim = links.as_ref().map_or(Claim::OnLink, |links| {
+                    claim_on(&entry.interface, &vips[&entry.address], links)
+                });
+                let greatest = claimed.entry(entry.address).or_insert(claim);
+                *greatest = claim.max(*greatest);
+            }
+        }
         wake::if_changed(&self.published, claimed);
         unfenced
     }
@@ -71,5 +89,40 @@ impl Claims {
     /// Whether the other program has bound the VIP, and the fence does not block it.
     pub(super) fn is_free(&self, address: IpAddr) -> bool {
         self.free.contains(&address)
+    }
+}
+
+/// Judges a VIP that is bound to `interface`, and belongs on the `configured` interfaces.
+fn claim_on(interface: &str, configured: &[&str], links: &BTreeMap<String, Link>) -> Claim {
+    let mut homes = configured.iter().filter_map(|name| links.get(*name));
+    let is_on_link = links.get(interface).is_some_and(|link| {
+        link.up && homes.any(|home| home.index == link.index || link.parent == Some(home.index))
+    });
+    if is_on_link { Claim::OnLink } else { Claim::OffLink }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_vip_is_in_use_only_on_its_link_or_a_macvlan_while_that_is_up() {
+        let all = [("lo", 1, None), ("eth0", 2, None), ("vrrp.51", 3, Some(2))];
+        for up in [true, false] {
+            let link = |index, parent| Link {
+                index,
+                up,
+                mac: None,
+                mtu: 1500,
+                ours: false,
+                has_neighbours: true,
+                is_veth: false,
+                parent,
+            };
+            let links =
+                all.map(|(name, index, parent)| (name.to_owned(), link(index, parent))).into();
+            let in_use = all.map(|(name, ..)| claim_on(name, &["eth0"], &links) == Claim::OnLink);
+            assert_eq!(in_use, [false, up, up]);
+        }
     }
 }

@@ -23,7 +23,6 @@ mod takeover_checks;
 mod transit;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,6 +38,7 @@ use leasehold_node_core::other_clusters::Clearance;
 use leasehold_node_core::report::Fact;
 use leasehold_node_core::serving::Serving;
 use leasehold_node_core::timers::SCAN_INTERVAL;
+use leasehold_node_core::yielding::ClaimedVips;
 use leasehold_node_lease::holding::Order;
 use leasehold_node_lease::{Outages, ReportSender};
 use leasehold_raft::lease::Timing;
@@ -87,7 +87,7 @@ pub(crate) struct Inputs {
     /// See [`Serving::taken_epoch`].
     pub(crate) taken: watch::Sender<BTreeMap<GroupId, Epoch>>,
     /// The VIPs that another program on this machine has bound.
-    pub(crate) claims: watch::Sender<BTreeSet<IpAddr>>,
+    pub(crate) claims: watch::Sender<ClaimedVips>,
     pub(crate) interfaces: watch::Sender<BTreeMap<String, Link>>,
     /// The initial timing. The thread replaces it when the log sets another.
     pub(crate) timing: Timing,

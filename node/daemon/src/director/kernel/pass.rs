@@ -97,8 +97,10 @@ impl KernelThread {
         self.refuse_shared_on_wire(&mut pass.bindings, &desired.state);
         self.withhold_uncleared(&mut pass.bindings, desired);
         if pass.is_audit {
-            let unfenced =
-                self.claims.exclude_claimed(pass, &desired.state.config, &self.kernel).await;
+            let unfenced = self
+                .claims
+                .exclude_claimed(pass, &desired.state.config, &self.inputs.name, &self.kernel)
+                .await;
             self.announce_claimed(unfenced).await;
         }
         self.router.withdraw(desired).await;

@@ -11,9 +11,10 @@ use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::checker::Health;
 use leasehold_dataplane::links;
 use leasehold_dataplane::pace::{Pace, Purpose};
-use leasehold_dataplane::probe::{Pacing, who_claims};
+use leasehold_dataplane::probe::{Pacing, who_answers};
 use leasehold_model::Config;
 use leasehold_node_core::migration::{CheckedConfig, Inspection};
+use leasehold_node_core::plan::LinkVips;
 use leasehold_node_core::timers::{HELLO_INTERVAL, PREFLIGHT_CHECK_WITHIN};
 use leasehold_raft::state::State;
 use tokio::task::spawn_blocking;
@@ -66,18 +67,21 @@ async fn answers(
     by_link.retain(|name, _| links.get(name).is_some_and(|link| link.up && link.carries_hellos()));
     let until = Instant::now() + PREFLIGHT_CHECK_WITHIN;
     let probes = by_link.into_iter().map(|(link, mut vips)| {
-        let pace = pace.clone();
+        let (pace, all) = (pace.clone(), LinkVips::of(config, director, &link));
         vips.truncate(pace.frames_within(PREFLIGHT_CHECK_WITHIN / 2, vips.iter().copied()));
         spawn_blocking(move || {
             let is_cancelled = &|| Instant::now() > until;
             let pacing = Pacing { pace: &pace, purpose: Purpose::PreflightProbe, is_cancelled };
-            who_claims(&link, &vips, HELLO_INTERVAL, pacing)
+            all.owners(&vips, HELLO_INTERVAL, |asked, timeout| {
+                who_answers(&link, asked, timeout, pacing)?
+                    .context("garp_interval_us left no time to probe the VIPs")
+            })
         })
     });
     let own: BTreeSet<_> = links.values().filter_map(|link| link.mac).collect();
     let mut all = BTreeMap::new();
     for answers in try_join_all(probes).await? {
-        for (vip, macs) in answers?.context("garp_interval_us left no time to probe the VIPs")? {
+        for (vip, macs) in answers? {
             all.insert(vip, macs.difference(&own).map(ToString::to_string).collect());
         }
     }

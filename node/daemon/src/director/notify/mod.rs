@@ -21,7 +21,6 @@ mod webhook;
 mod withheld;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -31,6 +30,7 @@ use leasehold_model::{Config, Eligibility, Epoch, GroupId, ServerKey, Unit};
 use leasehold_node_core::member::{OpenLeases, yields};
 use leasehold_node_core::notify::{Facts, Held, Notifier};
 use leasehold_node_core::report::Fact;
+use leasehold_node_core::yielding::ClaimedVips;
 use leasehold_node_lease::ReportSender;
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::state::State;
@@ -56,7 +56,7 @@ pub(crate) struct Inputs {
     pub(crate) bound: watch::Receiver<BTreeSet<GroupId>>,
     pub(crate) eligibility: watch::Receiver<Eligibility>,
     /// The VIPs that another program on this machine has bound.
-    pub(crate) claims: watch::Receiver<BTreeSet<IpAddr>>,
+    pub(crate) claims: watch::Receiver<ClaimedVips>,
     /// Instances that received an advert of lower priority from outside the cluster.
     pub(crate) lower_adverts: mpsc::Receiver<String>,
     /// State changes of real servers and quorums, from the health thread.

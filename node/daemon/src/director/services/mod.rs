@@ -19,7 +19,7 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::handover;
 use leasehold_dataplane::service::Health;
 use leasehold_model::{Config, GroupId};
-use leasehold_node_core::member::{Desired, awaits_takeover};
+use leasehold_node_core::member::{Desired, synced_groups};
 use leasehold_node_core::report::Fact;
 use leasehold_node_lease::ReportSender;
 use leasehold_raft::state::State;
@@ -148,9 +148,9 @@ impl Services {
 
     /// The result is kept, because a configuration counts as changed if its pointer differs.
     fn use_balanced_config(&mut self, state: &mut Arc<State>) {
-        // With connection sync, a standby would take over keepalived's services and sync daemon.
+        // Until the first takeover, the kernel's sync daemon may be keepalived's.
         let syncs = state.config.global.lvs_sync_daemon.is_some()
-            && !state.groups.keys().any(|name| awaits_takeover(state, name));
+            && (state.groups.is_empty() || !synced_groups(state).is_empty());
         let (from, balanced) = &mut self.balanced;
         if !Arc::ptr_eq(&from.config, &state.config)
             || from.own_real_servers != state.own_real_servers

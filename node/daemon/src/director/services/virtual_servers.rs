@@ -15,7 +15,7 @@ use leasehold_dataplane::{
 use leasehold_model::{
     Config, Dataplane, GroupId, NodeId, Problem, VirtualServer, overridden_since,
 };
-use leasehold_node_core::member::Desired;
+use leasehold_node_core::member::{Desired, synced_groups};
 use leasehold_node_core::report::ServiceFailures;
 use leasehold_raft::state::State;
 use tokio::sync::watch;
@@ -115,6 +115,8 @@ impl VirtualServers {
             || !(Arc::ptr_eq(&state.config, &old.config)
                 || state.config.has_same_dependencies(&old.config))
             || state.groups != old.groups
+            || (state.config.global.lvs_sync_daemon.is_some()
+                && synced_groups(state) != synced_groups(old))
             || state.members.contains_key(&self.node) != old.members.contains_key(&self.node)
             || desired.open.since(&before.open).any(|(group, ..)| self.has_services(state, *group))
             || self.failures.list().next().is_some()
@@ -399,7 +401,7 @@ fn put(
     Ok(done)
 }
 
-/// The groups whose services belong in this kernel: the open groups, or all groups if
+/// The groups whose services belong in this kernel: the open groups, or the [`synced_groups`] if
 /// `lvs_sync_daemon` is set.
 ///
 /// A standby needs the services before a takeover. The kernel links a synced connection to its real
@@ -411,7 +413,7 @@ fn served_here(node: NodeId, desired: &Desired) -> BTreeSet<GroupId> {
         return BTreeSet::new();
     }
     if state.config.global.lvs_sync_daemon.is_some() {
-        return state.groups.values().copied().collect();
+        return synced_groups(state);
     }
     desired.open.keys().copied().collect()
 }

@@ -1,12 +1,12 @@
 //! Passes the state of the leases to the routers. A move concerns only the routers of its group.
 
 use std::collections::BTreeSet;
-use std::net::IpAddr;
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::vrrp::wire::LeaseState;
 use leasehold_model::{Epoch, GroupId, SharedMap};
 use leasehold_node_core::member::OpenLeases;
+use leasehold_node_core::yielding::ClaimedVips;
 use leasehold_raft::state::Lease;
 
 use super::VrrpThread;
@@ -17,7 +17,7 @@ pub(super) struct Seen {
     leases: SharedMap<GroupId, Lease>,
     open: BTreeSet<(GroupId, Epoch)>,
     has_leader: bool,
-    claims: BTreeSet<IpAddr>,
+    claims: ClaimedVips,
 }
 
 impl Seen {

@@ -23,6 +23,7 @@ use leasehold_model::{BootNanos, Config, Eligibility, ForeignRouter, GroupId, No
 use leasehold_node_core::member::OpenLeases;
 use leasehold_node_core::report::Fact;
 use leasehold_node_core::timers::REPORT_INTERVAL;
+use leasehold_node_core::yielding::ClaimedVips;
 use leasehold_node_lease::ReportSender;
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::node::Leadership;
@@ -51,7 +52,7 @@ pub(crate) struct Inputs {
     pub(crate) report: ReportSender,
     pub(crate) orders: mpsc::Sender<Order>,
     /// Addresses that another program of this machine serves.
-    pub(crate) claims: watch::Receiver<BTreeSet<IpAddr>>,
+    pub(crate) claims: watch::Receiver<ClaimedVips>,
     pub(crate) interfaces: watch::Receiver<BTreeMap<String, Link>>,
     /// To the kernel thread: instances to announce again, after an advert of lower priority.
     pub(crate) reannounce: mpsc::Sender<String>,

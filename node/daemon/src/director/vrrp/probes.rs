@@ -9,6 +9,7 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::pace::Purpose;
 use leasehold_dataplane::probe::{self, Pacing};
 use leasehold_model::BootNanos;
+use leasehold_node_core::plan::LinkVips;
 
 use super::VrrpThread;
 
@@ -38,16 +39,20 @@ impl VrrpThread {
             }
         }
         let (pace, open) = (self.inputs.pace.clone(), self.inputs.open.clone());
+        let director = self.inputs.name.clone();
         self.probes.spawn_blocking(move || {
             let is_cancelled = &|| open.has_changed().is_err();
             let pacing = Pacing { pace: &pace, purpose: Purpose::OtherClusterProbe, is_cancelled };
             let mut answered = BTreeSet::new();
             for (interface, mut names) in links {
                 let vips: Vec<_> = names.keys().copied().collect();
+                let ask = |addresses: &[IpAddr], timeout| {
+                    probe::who_answers(&interface, addresses, timeout, pacing)
+                        .map(Option::unwrap_or_default)
+                };
+                let all = LinkVips::of(&config, &director, &interface);
                 // A link that is down must not keep the other directors from the instance.
-                if let Ok(Some(answers)) =
-                    probe::who_claims(&interface, &vips, REPLY_TIMEOUT, pacing)
-                {
+                if let Ok(answers) = all.owners(&vips, REPLY_TIMEOUT, ask) {
                     answered.extend(answers.keys().filter_map(|vip| names.remove(vip)));
                 }
             }

@@ -10,7 +10,7 @@ use leasehold_dataplane::vrrp::wire::{
 };
 use leasehold_dataplane::vrrp::{Transmitter, VrrpError};
 use leasehold_model::{BootNanos, Epoch, Family, GroupId};
-use leasehold_node_core::yielding::ForeignUse;
+use leasehold_node_core::yielding::{Claim, ClaimedVips, ForeignUse};
 
 use super::probes::Round;
 use crate::director::adverts::AdvertParams;
@@ -30,7 +30,7 @@ pub(super) struct Instance {
     pub(super) logged_master: Option<IpAddr>,
     /// The state of the lease, as last passed to `router`.
     standing: Option<LeaseState>,
-    claimed: bool,
+    claimed: Option<Claim>,
     pub(super) foreign_use: ForeignUse,
 }
 
@@ -118,12 +118,14 @@ impl Routers {
     }
 
     /// Notifies each router whether another program on this machine serves one of its addresses.
-    pub(super) fn handle_claims(&mut self, claims: &BTreeSet<IpAddr>, now: BootNanos) {
+    pub(super) fn handle_claims(&mut self, claims: &ClaimedVips, now: BootNanos) {
         for index in 0..self.all.len() {
             let instance = &mut self.all[index];
-            let claimed = instance.adverts.has_any(claims);
+            let claimed = instance.adverts.claim(claims);
             if std::mem::replace(&mut instance.claimed, claimed) != claimed {
-                self.change(index, |instance| instance.router.handle_claimed(claimed, now));
+                self.change(index, |instance| {
+                    instance.router.handle_claimed(claimed.is_some(), now)
+                });
             }
         }
     }
@@ -156,7 +158,7 @@ impl Routers {
     pub(super) fn take_dirty(&mut self, now: BootNanos) -> BTreeSet<usize> {
         for index in &self.dirty {
             let Instance { router, foreign_use, standing, claimed, .. } = &mut self.all[*index];
-            let is_known = *claimed || router.foreign_master(now).is_some();
+            let is_known = *claimed == Some(Claim::OnLink) || router.foreign_master(now).is_some();
             match standing.filter(|_| router.would_yield()) {
                 Some(lease) => foreign_use.handle_state(lease, is_known, now),
                 None => *foreign_use = ForeignUse::default(),
@@ -221,7 +223,7 @@ impl Instance {
             opened: None,
             logged_master: None,
             standing: None,
-            claimed: false,
+            claimed: None,
             foreign_use: ForeignUse::default(),
         }
     }
