@@ -108,6 +108,13 @@ fn status(target: &Target, output: Output) -> anyhow::Result<()> {
 fn follow(target: &Target, mut report: Report, by_hand: bool) -> anyhow::Result<Report> {
     let limit = if by_hand { SWITCH_BY_HAND_WITHIN } else { SWITCH_WITHIN };
     let until = Instant::now() + limit + KEEPALIVED_EXITS_WITHIN * 2;
+    if by_hand && !report.unseen.is_empty() {
+        out::note(&format!(
+            "no keepalived is visible on {}; if it runs there, as in another container, stop and \
+             disable it there FIRST",
+            report.unseen.join(" and ")
+        ));
+    }
     let mut shown = String::new();
     while matches!(report.phase, Phase::Switch | Phase::Restore | Phase::Takeover) {
         let line = match by_hand && report.phase == Phase::Switch {

@@ -70,7 +70,7 @@ pub fn nftables_errors(sources: &[Source<'_>], includes: &dyn Includes) -> Vec<D
     document::located_nftables_errors(&config, &places, Syntax::Keepalived)
 }
 
-/// Reports the blocks whose items keepalived removes when it stops, and Leasehold does not put back.
+/// Reports what keepalived undoes when it stops, and Leasehold does not put back.
 #[must_use]
 pub fn lost_at_stop(sources: &[Source<'_>], includes: &dyn Includes) -> Vec<Diagnostic> {
     const BLOCKS: [&str; 3] = ["static_ipaddress", "static_routes", "static_rules"];
@@ -78,8 +78,13 @@ pub fn lost_at_stop(sources: &[Source<'_>], includes: &dyn Includes) -> Vec<Diag
     let nodes = sources.iter().filter_map(|source| source.node).collect();
     for source in sources {
         for statement in syntax::statements(source, &nodes, includes, &mut report) {
-            let name = statement.name();
-            if BLOCKS.contains(&name) && statement.block.iter().flatten().next().is_some() {
+            let (name, lines) = (statement.name(), || statement.block.iter().flatten());
+            if let Some(line) = lines().find(|line| line.name() == "shutdown_script") {
+                let message = "shutdown_script would run at the switch, and nothing would undo it";
+                errors.push(Diagnostic::error(Some(report.place(line.keyword.at)), message).hint(
+"remove it and reload keepalived, and let the system run any startup_script at boot"));
+            }
+            if BLOCKS.contains(&name) && lines().next().is_some() {
                 let message = format!("the host would lose its {name} when keepalived stops");
                 let error = Diagnostic::error(Some(report.place(statement.keyword.at)), message);
                 errors.push(error.hint(

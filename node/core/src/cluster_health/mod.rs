@@ -220,12 +220,6 @@ fn headline(
         let found = known.into_iter().find(|(code, _)| *code == condition.code);
         return format!("DOWN: this member {}", found.map_or("has no quorum", |(_, text)| text));
     }
-    if conditions.iter().any(|condition| condition.code == Code::Migration) {
-        return format!(
-            "{}: rehearsing; {instances} of {instances} instances left to keepalived",
-            verdict.keyword()
-        );
-    }
     let unserved: BTreeSet<_> = down().flat_map(|condition| &condition.instances).collect();
     // An instance without a holder is not down while it yields to another router.
     let unheld = conditions.iter().filter(|condition| condition.code == Code::InstanceUnserved);
@@ -233,6 +227,9 @@ fn headline(
     let left = unheld.filter(|name| !unserved.contains(name)).count();
     let served = instances.saturating_sub(unserved.len() + left);
     let (word, margin) = (verdict.keyword(), survives.filter(|_| verdict != HealthVerdict::Down));
+    if conditions.iter().any(|condition| condition.code == Code::Migration) {
+        return format!("{word}: rehearsing; {served} of {instances} instances left to keepalived");
+    }
     let margin = match margin {
         _ if left > 0 => format!("; {left} left to another router"),
         None => String::new(),

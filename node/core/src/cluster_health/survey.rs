@@ -47,6 +47,7 @@ pub(crate) fn survey<'a>(
         holders.extend(slot.members.iter().filter_map(|(name, _)| Some((slot.holder?, *name))));
     }
     super::secrets::compare(directors, &mut found);
+    crate::migration::add_unserved(state, directors, &mut found);
     let (config, vips) = (&state.config, OnceCell::new());
     for director in directors {
         let holds = |server: &VirtualServer| {

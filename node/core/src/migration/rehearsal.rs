@@ -18,6 +18,9 @@ use crate::leader::{PlacementInput, Reports};
 use crate::placement::{Comparison, Director, Slot};
 use crate::plan::{ClusterView, holders};
 
+const SCRIPT_REMEDY: &str = "if it passes under keepalived, give it the same user, variables \
+    (`script_environment` in [global.alerts]) and access to files";
+
 /// What a director finds on its host when it is asked.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -39,7 +42,7 @@ impl Inspection {
     #[must_use]
     pub fn needs_operator(&self) -> bool {
         let Keepalived { runs, vips, .. } = &self.keepalived;
-        if *runs { !self.has_active_unit } else { !vips.is_empty() }
+        if *runs { !self.has_active_unit } else { self.has_active_unit || !vips.is_empty() }
     }
 }
 
@@ -165,7 +168,13 @@ fn add_conditions(report: &mut Report, directors: &[Director<'_>], slots: &[Slot
                 let is_fault =
                     severity >= Severity::Ineligible || Code::TRACKING_FAULTS.contains(&code);
                 let is_intended = matches!(code, Code::NeverHolds | Code::RoleStandby);
-                if (is_master && is_fault) || code.has(Tag::Pending) {
+                if is_master && code == Code::ScriptFailed {
+                    problems.add(
+                        Some(director.name),
+                        [slot.name],
+                        condition.with_remedy(SCRIPT_REMEDY),
+                    );
+                } else if (is_master && is_fault) || code.has(Tag::Pending) {
                     problems.add(Some(director.name), [slot.name], condition);
                 } else if severity >= Severity::Warning && !is_intended {
                     failures.add(Some(director.name), [slot.name], condition);

@@ -3,11 +3,14 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
-use leasehold_model::{Code, Condition, NodeId, Severity};
-use leasehold_raft_core::state::{MigrationPhase, State};
+use leasehold_model::{Code, Condition, NodeId, Role, Severity};
+use leasehold_raft_core::state::{MigrationPhase, State, SwitchStage};
 use serde::{Deserialize, Serialize};
 
 use super::unallowed_scripts;
+use crate::cluster_health::Collector;
+use crate::placement::Director;
+use crate::report::OWN_ADDRESSES_MAX;
 
 /// The output of `leasehold migrate status --json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,6 +19,8 @@ pub struct Report {
     pub phase: Phase,
     /// The directors on which the phase has yet to end.
     pub waiting_for: Vec<String>,
+    /// The backups for which the switch does not wait, because they see no keepalived.
+    pub unseen: Vec<String>,
     /// Why the latest switch was given up.
     pub failure: Option<String>,
     /// The command lines of the checks that are not allowed yet.
@@ -58,15 +63,30 @@ impl Report {
     #[must_use]
     pub fn of(state: &State) -> Self {
         let Some(migration) = &state.migration else { return Self::default() };
+        let mut unseen = Vec::new();
         let (phase, waiting_for) = match &migration.phase {
             MigrationPhase::Rehearsal => (Phase::Rehearsal, Vec::new()),
-            MigrationPhase::Switch(switch) => (Phase::Switch, names(state, &switch.due())),
+            MigrationPhase::Cancelled => (Phase::None, Vec::new()),
+            MigrationPhase::Switch(switch) => {
+                let is_hidden =
+                    |node: &NodeId| !switch.plan.running.contains(node) && !switch.is_master(*node);
+                unseen = names(state, &switch.stages.keys().copied().filter(is_hidden).collect());
+                let is_disabling =
+                    switch.stages.values().any(|stage| *stage == SwitchStage::Enabled);
+                (
+                    Phase::Switch,
+                    names(
+                        state,
+                        &if is_disabling { switch.plan.running.clone() } else { switch.due() },
+                    ),
+                )
+            }
             MigrationPhase::Restore(waiting) => (Phase::Restore, names(state, waiting)),
             MigrationPhase::Takeover(waiting) => (Phase::Takeover, names(state, waiting)),
             MigrationPhase::Done => (Phase::Done, Vec::new()),
         };
         let (failure, scripts) = (migration.failure.clone(), unallowed_scripts(state));
-        Self { phase, waiting_for, failure, scripts, ..Self::default() }
+        Self { phase, waiting_for, unseen, failure, scripts, ..Self::default() }
     }
 
     /// The first reason against the switch.
@@ -120,6 +140,41 @@ pub fn condition(state: &State) -> Option<Condition> {
                 .with_severity(Severity::Warning)
                 .with_remedy("run `systemctl enable --now keepalived` there"),
         ),
+    }
+}
+
+/// Adds the rehearsed instances that keepalived has on no director, as far as the reports show that.
+pub(crate) fn add_unserved<'a>(
+    state: &'a State,
+    directors: &[Director<'_>],
+    found: &mut Collector<'a>,
+) {
+    if !state.is_rehearsing() {
+        return;
+    }
+    let mut bound: BTreeSet<IpAddr> = BTreeSet::new();
+    for director in directors.iter().filter(|member| member.role == Role::Director) {
+        let addresses = director.report.map(|report| &report.own_addresses);
+        let Some(all) = addresses.filter(|all| (1..OWN_ADDRESSES_MAX).contains(&all.len())) else {
+            return;
+        };
+        bound.extend(all);
+    }
+    for (name, instance) in &state.config.instances {
+        let mut vips = instance.vips().filter(|vip| is_reported(vip.address)).peekable();
+        if vips.peek().is_some() && vips.all(|vip| !bound.contains(&vip.address)) {
+            let condition =
+                Condition::new(Code::InstanceUnserved, "keepalived has it on no director")
+                    .with_remedy("start keepalived, or run `leasehold migrate switch`");
+            found.add(None, [name.as_str()], condition);
+        }
+    }
+}
+
+fn is_reported(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(address) => !address.is_link_local(),
+        IpAddr::V6(address) => !address.is_unicast_link_local(),
     }
 }
 

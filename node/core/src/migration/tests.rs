@@ -5,11 +5,13 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_model::{Code, NodeId, Role};
+use leasehold_model::{Code, Eligibility, NodeId, Role};
 use leasehold_node_config::document::parse_toml;
 use leasehold_raft_core::state::{Command, Entry, MigrationChange, Outcome, State, SwitchPlan};
 
 use super::*;
+use crate::cluster_health::Collector;
+use crate::leader::{PlacementInput, Reports};
 use crate::timers::{KEEPALIVED_EXITS_WITHIN, SWITCH_WITHIN};
 
 const MASTER: NodeId = NodeId(1);
@@ -209,9 +211,25 @@ fn a_failover_of_keepalived_ends_the_switch() {
 }
 
 #[test]
-fn a_recovery_during_the_switch_serves_nothing() {
+fn a_recovery_during_the_switch_starts_keepalived_again() {
     let mut pair = Pair::rehearsing("");
     pair.arm();
     let recovered = pair.state.recovered(BACKUP, "d").unwrap();
-    assert_eq!((Report::of(&recovered).phase, recovered.leases.len()), (Phase::Rehearsal, 0));
+    assert_eq!((Report::of(&recovered).phase, recovered.leases.len()), (Phase::Restore, 0));
+    assert_eq!(Report::of(&recovered).waiting_for, ["ds2"]);
+}
+
+#[test]
+fn a_vip_that_keepalived_has_nowhere_is_down() {
+    let state = Pair::rehearsing("").state;
+    let count = |address: [u8; 4]| {
+        let report =
+            Eligibility { own_addresses: [address.into()].into(), ..Eligibility::default() };
+        let (reports, mut found) = (Reports::default(), Collector::default());
+        let mut directors = PlacementInput::new(&state, &reports, |_, _| false).directors();
+        directors.iter_mut().for_each(|director| director.report = Some(&report));
+        add_unserved(&state, &directors, &mut found);
+        found.into_list().len()
+    };
+    assert_eq!([VIP, [192, 0, 2, 1]].map(count), [0, 1]);
 }

@@ -32,6 +32,9 @@ pub use obstacles::{Machine, obstacles};
 pub use real_servers::RealServerSummary;
 pub use service_failures::ServiceFailures;
 
+/// The maximum number of a machine's own addresses in a report.
+pub const OWN_ADDRESSES_MAX: usize = 32;
+
 /// A reason for each instance.
 pub type Reasons = BTreeMap<String, String>;
 

@@ -82,7 +82,7 @@ pub(crate) async fn run(current: Current, after: &Config) -> anyhow::Result<Find
 }
 
 /// The instances whose VIPs certainly can't be bound here, and why.
-fn bind_failures(
+pub(super) fn bind_failures(
     config: &Config,
     name: &str,
     links: &BTreeMap<String, Link>,

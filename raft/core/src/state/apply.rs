@@ -9,8 +9,8 @@ use leasehold_model::{
 
 use super::shares::{self, Shares};
 use super::{
-    CREDENTIALS, Cause, Command, Entry, JournalRecord, LINEAGE, Lease, Member, Note, Outcome,
-    Retiring, RevisionView, State, Token, VERDICTS,
+    CREDENTIALS, Cause, Command, Entry, JournalRecord, LINEAGE, Lease, Member, MigrationPhase,
+    Note, Outcome, Retiring, RevisionView, State, Token, VERDICTS,
 };
 
 impl State {
@@ -160,6 +160,7 @@ impl State {
         if *config == self.config {
             return Outcome::Applied { revision: self.revision, changed: false };
         }
+        self.migration.take_if(|migration| migration.phase == MigrationPhase::Cancelled);
         self.forget_failures_of_changed(config);
         self.reconcile_groups(index, at, config);
         self.forget_overrides_of_removed(config);

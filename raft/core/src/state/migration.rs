@@ -40,6 +40,8 @@ pub enum MigrationPhase {
     Takeover(BTreeSet<NodeId>),
     /// A keepalived that runs on a director is a fault.
     Done,
+    /// Until the next change. A rollback would serve the rehearsed VIPs beside keepalived.
+    Cancelled,
 }
 
 /// What the rehearsal found when the operator armed the switch.
@@ -210,14 +212,15 @@ impl State {
             }
             (Change::Cancel(note), Some(Phase::Rehearsal | Phase::Restore(_))) => {
                 (self.migration, self.unconfirmed) = (None, None);
-                return self.apply_config(self.applied, at, &Arc::default(), Some(note), None);
+                self.apply_config(self.applied, at, &Arc::default(), Some(note), None);
+                self.enter(Phase::Cancelled);
             }
-            (Change::Forget, None | Some(Phase::Done)) => self.migration = None,
+            (Change::Forget, None | Some(Phase::Done | Phase::Cancelled)) => self.migration = None,
             (Change::Forget, _) => {
                 return refuse("the migration is not finished; see `leasehold migrate status`");
             }
-            (Change::AllowScripts(_) | Change::Arm { .. } | Change::Cancel(_), phase) => {
-                return refuse(if phase.is_some() { SWITCHING } else { NO_REHEARSAL });
+            (Change::AllowScripts(_) | Change::Arm { .. } | Change::Cancel(_), _) => {
+                return refuse(if is_rehearsing { SWITCHING } else { NO_REHEARSAL });
             }
             (Change::Progress { .. } | Change::GiveUp { .. }, _)
             | (Change::Restored(_) | Change::TookOver(_), _) => return Outcome::Stale,
@@ -225,13 +228,19 @@ impl State {
         Outcome::Done
     }
 
-    /// Drops the progress of a switch, which names the nodes of a lost cluster.
-    pub(super) fn settle_migration(&mut self) {
-        if self.is_rehearsing() {
-            self.enter(MigrationPhase::Rehearsal);
-        } else if self.migration.is_some() {
-            self.enter(MigrationPhase::Done);
-        }
+    /// Ends a switch that a recovery has interrupted. The survivor's id changes from `old` to `new`.
+    pub(super) fn recover_migration(&mut self, old: NodeId, new: NodeId) {
+        use MigrationPhase::{Cancelled, Done, Rehearsal, Restore, Switch, Takeover};
+        let restore =
+            |stopped: &BTreeSet<_>| Restore(stopped.get(&old).map(|_| new).into_iter().collect());
+        let phase = match self.migration_phase() {
+            Some(Switch(switch)) if switch.plan.by_hand => Rehearsal,
+            Some(Switch(switch)) => restore(&switch.plan.running),
+            Some(Restore(waiting)) => restore(waiting),
+            Some(Takeover(_)) => Done,
+            None | Some(Rehearsal | Done | Cancelled) => return,
+        };
+        self.enter(phase);
     }
 
     fn arm(&mut self, plan: &SwitchPlan) -> Outcome {
@@ -268,11 +277,11 @@ impl State {
 
     /// Skips a phase that waits for nobody.
     fn enter(&mut self, phase: MigrationPhase) {
-        use MigrationPhase::{Done, Rehearsal, Restore, Switch, Takeover};
+        use MigrationPhase::{Cancelled, Done, Rehearsal, Restore, Switch, Takeover};
         self.migration_mut().phase = match phase {
             Restore(waiting) if waiting.is_empty() => Rehearsal,
             Takeover(waiting) if waiting.is_empty() => Done,
-            Rehearsal | Switch(_) | Restore(_) | Takeover(_) | Done => phase,
+            Rehearsal | Switch(_) | Restore(_) | Takeover(_) | Done | Cancelled => phase,
         };
     }
 

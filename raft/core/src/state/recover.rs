@@ -61,7 +61,7 @@ impl State {
         // The lost members may have stored a confirmation.
         self.unconfirmed = None;
         self.pause = None;
-        self.settle_migration();
+        self.recover_migration(survivor, NodeId(1));
         self.pins.clear();
         self.client_check_failures.clear();
         self.client_records = Arc::default();
@@ -82,13 +82,16 @@ impl State {
         let at = origin.map_or(0, |origin| origin.at_unix_ms);
         self.applied = newer.revision.0.max(self.applied + 1);
         self.unconfirmed = None;
-        if self.leases.is_empty() {
-            // What `newer` only rehearses must not be served, and what it serves needs groups.
-            self.migration.clone_from(&newer.migration);
-            self.settle_migration();
+        // What `newer` only rehearses must not be served, and what it serves needs groups.
+        let has_no_groups = self.leases.is_empty();
+        if has_no_groups {
+            self.migration = newer.is_rehearsing().then(Arc::default);
             self.reconcile_groups(self.applied, at, &self.config.clone());
         }
         self.apply_config(self.applied, at, &newer.config, origin.map(|origin| &origin.note), None);
+        if has_no_groups {
+            self.migration.clone_from(&newer.migration);
+        }
         if let Some((own, newer)) = self.lineage.as_mut().zip(newer.lineage.as_ref()) {
             Arc::make_mut(own).revisions = newer.revisions;
         }

@@ -71,6 +71,9 @@ fn a_rehearsal_outlasts_the_faults_of_both_programs() -> Result<()> {
     site.systemctl(1, "stop keepalived")?;
     let requests = site.under_requests(|_| Ok(()))?;
     assert_eq!(requests.failed.len(), requests.begun as usize, "nobody may take the VIP");
+    let status = || site.cluster.cli(0, &["status"]).unwrap_or_default();
+    site.cluster
+        .eventually("the outage", status, |text| text.starts_with("DOWN: rehearsing; 0 of 1"))?;
     site.start_every_keepalived()?;
     site.wait_until_passing()?;
     assert!(site.notified().is_empty(), "{:?}", site.notified());
@@ -141,12 +144,19 @@ fn a_refused_or_cancelled_rehearsal_leaves_nothing_to_apply() -> Result<()> {
         let block = "static_ipaddress {\n    192.168.1.9/24 dev eth0\n}\n";
         site.write(0, "/run/ds2.conf", &format!("{conf}{block}"));
         assert_refused(site.begin_rehearsal(), "static_ipaddress");
+        site.write(
+            0,
+            "/run/ds2.conf",
+            &format!("{conf}global_defs {{\nshutdown_script /bin/true\n}}\n"),
+        );
+        assert_refused(site.begin_rehearsal(), "shutdown_script would run");
         assert_eq!(site.read(0, CLUSTER_FILE), members);
 
         site.write(0, "/run/ds2.conf", &conf);
         site.rehearse()?;
         site.migrate("cancel")?;
         assert!(site.migrate("switch").is_err());
+        assert_refused(site.cluster.cli(0, &["rollback"]), "cancelled rehearsal");
         site.cluster.cli(0, &["reload"])?;
         assert_eq!(site.cluster.instance("web"), None);
         site.rehearse()

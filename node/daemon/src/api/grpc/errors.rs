@@ -94,6 +94,11 @@ pub(super) fn find_node(state: &State, name: &str) -> Result<NodeId, Status> {
 }
 
 pub(crate) fn no_instance(state: &State, name: &str) -> Status {
+    if state.is_rehearsing() {
+        return Status::failed_precondition(
+            "keepalived has the instances until the switch; see `leasehold migrate status`",
+        );
+    }
     let known: Vec<_> = state.config.instances.keys().map(String::as_str).collect();
     let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
     Status::not_found(format!("no instance is called {name}; configured: {known}"))

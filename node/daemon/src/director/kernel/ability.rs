@@ -10,7 +10,7 @@ use leasehold_dataplane::plan::{Binding, Macvlan, in_any_zone, missing};
 use leasehold_dataplane::{DataplaneError, links, sysctl};
 use leasehold_model::{Config, GroupId, Instance, Problem, Zoned};
 use leasehold_node_core::member::{Desired, bindings, instances_of, is_left_to_others};
-use leasehold_node_core::report::{BindProbes, Fact, Machine, obstacles};
+use leasehold_node_core::report::{BindProbes, Fact, Machine, OWN_ADDRESSES_MAX, obstacles};
 use leasehold_node_core::serving::Step;
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::state::Cause;
@@ -18,9 +18,6 @@ use leasehold_raft::state::Cause;
 use super::KernelThread;
 use super::pending_work::{changed, to_reannounce};
 use crate::support::wake;
-
-/// The maximum number of this machine's own addresses in a report.
-const MAX_OWN_ADDRESSES: usize = 32;
 
 /// By instance: the result of its bind probe.
 type Outcomes = BTreeMap<String, Result<(), String>>;
@@ -206,7 +203,7 @@ impl KernelThread {
             );
         }
         self.ability.own_vips = vips.iter().copied().collect();
-        let own_addresses = vips.into_iter().chain(non_vips).take(MAX_OWN_ADDRESSES).collect();
+        let own_addresses = vips.into_iter().chain(non_vips).take(OWN_ADDRESSES_MAX).collect();
         let never_held = config.never_held_by(&self.inputs.name);
         self.ability.has_doubts =
             unable.keys().chain(&untried).any(|name| !never_held.contains(name.as_str()));

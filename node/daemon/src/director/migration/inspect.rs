@@ -11,20 +11,25 @@ use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::checker::Health;
 use leasehold_dataplane::links;
 use leasehold_dataplane::pace::{Pace, Purpose};
+use leasehold_dataplane::plan::Macvlan;
 use leasehold_dataplane::probe::{Pacing, who_answers};
-use leasehold_model::Config;
+use leasehold_model::{Code, Config, Eligibility};
 use leasehold_node_core::migration::{CheckedConfig, Inspection};
 use leasehold_node_core::plan::LinkVips;
 use leasehold_node_core::timers::{HELLO_INTERVAL, PREFLIGHT_CHECK_WITHIN};
 use leasehold_raft::state::State;
+use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
 use super::keepalived;
-use crate::director::preflight::Current;
+use crate::director::preflight::{Current, bind_failures};
 use crate::director::{health, services};
 
-pub(crate) async fn inspect(current: Current) -> anyhow::Result<Inspection> {
-    let Current { name, state, report, tracked, sources, pace, .. } = current;
+pub(crate) async fn inspect(
+    current: Current,
+    reports: &watch::Receiver<Eligibility>,
+) -> anyhow::Result<Inspection> {
+    let Current { name, state, tracked, sources, pace, .. } = current;
     let (mut config, addresses) = (CheckedConfig::default().of(&state), Addresses::open()?);
     for key in config.never_served_by(&name) {
         Arc::make_mut(&mut config).virtual_servers.remove(&key);
@@ -38,6 +43,13 @@ pub(crate) async fn inspect(current: Current) -> anyhow::Result<Inspection> {
         answers(&config, &name, &addresses, &pace),
         keepalived::systemctl("is-active"),
     );
+    let mut links = links::list(addresses.handle()).await?;
+    // The switch deletes keepalived's macvlans.
+    links.retain(|_, link| !link.mac.is_some_and(Macvlan::is_virtual));
+    let mut report = reports.borrow().clone();
+    for (instance, why) in bind_failures(&config, &name, &links) {
+        report.conditions.add(&instance, Code::BindFailed, why);
+    }
     Ok(Inspection {
         // Last, so that the switch starts from the latest holders.
         keepalived: keepalived::observe(&config, &name, &addresses).await?,

@@ -8,7 +8,7 @@ use std::process::Stdio;
 use anyhow::{Context, ensure};
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::ipvs::{self, Ipvs};
-use leasehold_dataplane::links;
+use leasehold_dataplane::links::{self, Link};
 use leasehold_dataplane::plan::Macvlan;
 use leasehold_dataplane::service::Key;
 use leasehold_model::Config;
@@ -37,12 +37,19 @@ pub(super) async fn observe(
     let bound = BTreeSet::from_iter(bound.iter().map(|entry| (entry.address, &*entry.interface)));
     let mut vips = BTreeSet::new();
     for (name, instance) in &config.instances {
-        let macvlan = Macvlan::of(instance, director)
-            .and_then(|own| links.iter().find(|(_, link)| link.is_like(&own, &links)));
         // The interface counts: a director that is a real server too has the VIP on lo.
         let here = instance.vips().filter(|vip| {
-            bound.contains(&(vip.address, instance.interface_of(vip, director)))
-                || macvlan.is_some_and(|(name, _)| bound.contains(&(vip.address, name)))
+            let Some(wanted) = links.get(instance.interface_of(vip, director)) else {
+                return false;
+            };
+            // keepalived may use a macvlan or an ipvlan. A VLAN has its own link-local addresses.
+            let is_child = |link: &Link| {
+                link.parent == Some(wanted.index)
+                    && (instance.zoned(vip).zone == 0 || link.mac.is_some_and(Macvlan::is_virtual))
+            };
+            let mut places =
+                links.iter().filter(|(_, link)| link.index == wanted.index || is_child(link));
+            places.any(|(name, _)| bound.contains(&(vip.address, name)))
         });
         vips.extend(here.map(|vip| (name.clone(), vip.address)));
     }

@@ -60,7 +60,7 @@ pub(crate) async fn run(inputs: Inputs) {
             .then(|| "keepalived runs again, and may remove VIPs or run its scripts".to_owned());
         thread.inputs.report.send(Fact::KeepalivedRunning(why));
         let pause = match state.migration_phase() {
-            None | Some(MigrationPhase::Rehearsal) => Duration::MAX,
+            None | Some(MigrationPhase::Rehearsal | MigrationPhase::Cancelled) => Duration::MAX,
             Some(MigrationPhase::Restore(waiting)) if !waiting.contains(&node) => Duration::MAX,
             Some(MigrationPhase::Done) => SCAN_INTERVAL,
             Some(_) => {
@@ -139,7 +139,11 @@ impl MigrationThread {
             drop(stop.await);
         }
         tracing::warn!("the switch was given up, so keepalived is enabled and started again");
-        systemctl("enable --now").await
+        match systemctl("enable --now").await {
+            // What kept this director from disabling the unit may keep it from enabling it too.
+            Err(_) if keepalived::runs() && systemctl("is-enabled").await.is_ok() => Ok(()),
+            result => result,
+        }
     }
 
     async fn handle_error(&self, state: &State, error: &anyhow::Error) {

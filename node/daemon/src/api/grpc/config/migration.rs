@@ -37,7 +37,8 @@ impl ControlService {
             self.catch_up().await?;
         }
         let state = self.state();
-        let change = match (request.action(), state.migration_phase()) {
+        let phase = state.migration_phase().filter(|phase| **phase != MigrationPhase::Cancelled);
+        let change = match (request.action(), phase) {
             (Action::Judge, Some(MigrationPhase::Rehearsal)) => {
                 let (inspections, unreachable) = self.inspect_members(&state).await;
                 return respond(&judge(&state, &inspections, &unreachable).0);
@@ -140,9 +141,7 @@ impl ControlService {
             ensure!(Instant::now() < until, "its checks have no results yet");
             sleep(POLL_INTERVAL).await;
         }
-        let mut found = Box::pin(inspect(self.current_results())).await?;
-        found.report = self.view.eligibility.borrow().clone();
-        Ok(found)
+        Box::pin(inspect(self.current_results(), &self.view.eligibility)).await
     }
 
     /// Whether the running checks have results for the entry `applied`, so that the takeover will not

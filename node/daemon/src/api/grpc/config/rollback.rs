@@ -2,7 +2,7 @@
 
 use leasehold_model::{Config, Revision};
 use leasehold_proto::control::RollbackRequest;
-use leasehold_raft::state::{Command, Note, Outcome};
+use leasehold_raft::state::{Command, MigrationPhase, Note, Outcome};
 use tonic::Status;
 
 use super::apply::Attempt;
@@ -31,6 +31,12 @@ impl ControlService {
             request.message = format!("rollback to revision {asked}");
         }
         let state = self.state();
+        if state.migration_phase() == Some(&MigrationPhase::Cancelled) {
+            return Err(Status::failed_precondition(
+                "a rollback would serve the cancelled rehearsal's VIPs beside keepalived; rehearse \
+                 again with `leasehold migrate`, or apply a file",
+            ));
+        }
         let replaced = state.unconfirmed.as_ref().filter(|replaced| replaced.previous == asked);
         if let Some(replaced) = replaced.filter(|_| !request.dry_run) {
             let revision = request.if_revision.map_or(state.revision, Revision);
