@@ -88,9 +88,9 @@ fn a_keepalived_pair_is_replaced() -> Result<()> {
     }
 
     let options = format!("--data-dir {}", recipe.cluster.nodes()[0].data_dir.display());
-    recipe.run(recipe.host(0), &options, &commands[0])?;
+    recipe.run(recipe.host(0), &options, &commands[..2].concat())?;
     recipe.cluster.eventually_prints(0, &["migrate", "status"], "The rehearsal passes")?;
-    recipe.run(recipe.host(0), &options, &commands[1])?;
+    recipe.run(recipe.host(0), &options, &commands[2])?;
     recipe.wait_for_service(Some(1), "w1")?;
     proxies[0].kill_tree()?;
     recipe.wait_for_service(Some(0), "w1").map(drop)
