@@ -52,7 +52,7 @@ pub(crate) async fn inspect(
     }
     Ok(Inspection {
         // Last, so that the switch starts from the latest holders.
-        keepalived: keepalived::observe(&config, &name, &addresses).await?,
+        keepalived: keepalived::observe(&config, &name, &addresses, keepalived::runs()).await?,
         has_active_unit: unit.is_ok(),
         report,
         answers: answers?,

@@ -23,16 +23,23 @@ const NAME: &str = "keepalived";
 
 /// Whether a keepalived runs in this network namespace.
 pub(super) fn runs() -> bool {
-    let own = read_link("/proc/self/ns/net").ok();
-    processes::named(NAME).any(|pid| read_link(format!("/proc/{pid}/ns/net")).ok() == own)
+    find(None).is_some()
+}
+
+/// A process of such a keepalived. While the `known` process lives, no other is read.
+pub(super) fn find(known: Option<u32>) -> Option<u32> {
+    known.filter(|pid| processes::is_named(*pid, NAME)).or_else(|| {
+        let own = read_link("/proc/self/ns/net").ok();
+        processes::named(NAME).find(|pid| read_link(format!("/proc/{pid}/ns/net")).ok() == own)
+    })
 }
 
 pub(super) async fn observe(
     config: &Config,
     director: &str,
     addresses: &Addresses,
+    runs: bool,
 ) -> anyhow::Result<Keepalived> {
-    let runs = runs();
     let (links, bound) = (links::list(addresses.handle()).await?, addresses.read().await?);
     let bound = BTreeSet::from_iter(bound.iter().map(|entry| (entry.address, &*entry.interface)));
     let mut vips = BTreeSet::new();

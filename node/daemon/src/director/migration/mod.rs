@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::macvlan::Macvlans;
 use leasehold_dataplane::plan::Macvlan;
+use leasehold_model::NodeId;
 use leasehold_node_core::migration::{Step, next_step};
 use leasehold_node_core::report::Fact;
 use leasehold_node_core::timers::SCAN_INTERVAL;
@@ -43,12 +44,14 @@ struct MigrationThread {
     inputs: Inputs,
     /// The running `systemctl stop`. The takeover does not wait for it.
     stop: Option<JoinHandle<anyhow::Result<()>>>,
+    /// keepalived's process, when this director last looked for it.
+    pid: Option<u32>,
 }
 
 /// Runs until the daemon stops.
 pub(crate) async fn run(inputs: Inputs) {
     let (node, mut states) = (inputs.raft.node(), inputs.state.clone());
-    let mut thread = MigrationThread { inputs, stop: None };
+    let mut thread = MigrationThread { inputs, stop: None, pid: None };
     // Until then, the state may be any earlier state, replayed from the log.
     while !states.borrow_and_update().has_start(node, thread.inputs.incarnation) {
         let Ok(()) = states.changed().await else { return };
@@ -97,7 +100,12 @@ impl MigrationThread {
             if phase(&state) != phase(first) {
                 return Ok(());
             }
-            let seen = keepalived::observe(&state.config, name, &addresses).await?;
+            // Reading every process at each poll would take a processor from the takeover.
+            if is_awaited(&state, node) {
+                self.pid = keepalived::find(self.pid);
+            }
+            let runs = self.pid.is_some();
+            let seen = keepalived::observe(&state.config, name, &addresses, runs).await?;
             // As it exits, keepalived resets the sysctls that a virtual MAC address needs.
             macvlans.repair_sysctls().await?;
             let serves = state.held_by(node).iter().all(|own| holding.epoch(own.group).is_some());
@@ -163,6 +171,15 @@ impl MigrationThread {
                 tracing::warn!(%error, "can't record a step of the switch from keepalived")
             }
         }
+    }
+}
+
+/// Whether the migration waits for `node`. Only then does its step depend on keepalived's process.
+fn is_awaited(state: &State, node: NodeId) -> bool {
+    match state.migration_phase() {
+        Some(MigrationPhase::Switch(switch)) => switch.due().contains(&node),
+        Some(MigrationPhase::Takeover(waiting)) => waiting.contains(&node),
+        Some(_) | None => false,
     }
 }
 

@@ -85,8 +85,11 @@ pub(super) fn scan(names: &Names, without: &BTreeSet<u32>) -> (Counts, BTreeSet<
 
 /// The running processes with this name.
 pub(crate) fn named(name: &str) -> impl Iterator<Item = u32> {
-    all_pids()
-        .filter(|pid| read_process(*pid, false).is_some_and(|(comm, _)| comm == name.as_bytes()))
+    all_pids().filter(|pid| is_named(*pid, name))
+}
+
+pub(crate) fn is_named(pid: u32, name: &str) -> bool {
+    read_process(pid, false).is_some_and(|(comm, _)| comm == name.as_bytes())
 }
 
 fn all_pids() -> impl Iterator<Item = u32> {
