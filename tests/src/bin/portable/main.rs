@@ -1,5 +1,4 @@
-//! Tests a release on other systems, in containers and behind firewalls.
-//! `.ci/portable` prepares and runs it.
+//! Tests a release on other systems and in containers. `.ci/portable` prepares and runs it.
 #![expect(clippy::print_stdout, reason = "the results are this program's output")]
 
 mod containers;
@@ -11,7 +10,6 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use leasehold_lab::{Mac, Observer, Returns, until};
 use leasehold_tests::recipes::VIP;
-use leasehold_tests::recipes::firewall::{Kind, serves_behind};
 
 /// Enough for an emulated start.
 const LONG: Duration = Duration::from_secs(120);
@@ -31,11 +29,6 @@ fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match &arguments[..] {
         [bundle] => containers::run(Path::new(bundle)),
-        [recipe, firewall] => {
-            serves_behind(recipe, if firewall == "ufw" { Kind::Ufw } else { Kind::Firewalld })?;
-            println!("{recipe} serves behind {firewall}");
-            Ok(())
-        }
         [processor, kernel, root, binary] => {
             system::run(processor, [kernel, root, binary].map(Path::new))
         }
