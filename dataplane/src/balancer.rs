@@ -100,6 +100,10 @@ pub fn clear(record: &Path) -> Result<(), BalancerError> {
 
 /// Removes our nftables table. A failure is only logged: IPVS works regardless.
 fn clear_nftables() {
+    // A director's first takeover waits for this, and starting `nft` can take a second.
+    if !crate::firewall::has_stateful_table(crate::nftables::TABLE) {
+        return;
+    }
     let cleared = match Nftables::open() {
         Ok(mut nftables) => nftables.clear(),
         // Without `nft` or kernel support, we never created a table.

@@ -26,12 +26,17 @@ const DROP: ChainAttribute = ChainAttribute::Policy(0);
 /// Whether firewalld has rules in nftables. `false` if the tables can't be read.
 #[must_use]
 pub fn has_firewalld() -> bool {
-    // firewalld needs conntrack. Without it, do not make the kernel load nftables just to answer.
+    has_stateful_table("firewalld")
+}
+
+/// Whether nftables has a table of this name. Its rules must be such that they need conntrack.
+pub(crate) fn has_stateful_table(name: &str) -> bool {
+    // Without conntrack, do not make the kernel load nftables just to answer.
     if !Path::new("/proc/sys/net/netfilter/nf_conntrack_max").exists() {
         return false;
     }
     let ask = NfTablesMessage::GetTable(TableMessage { attributes: Vec::new() });
-    let name = TableAttribute::Name("firewalld".to_owned());
+    let name = TableAttribute::Name(name.to_owned());
     ask_nftables(ask, NLM_F_DUMP).unwrap_or_default().into_iter().any(|reply| {
         let NetfilterMessageInner::NfTables(NfTablesMessage::NewTable(table)) = reply.inner else {
             return false;

@@ -19,7 +19,7 @@ use crate::run::{LIMIT, run};
 const PROGRAM: &str = "nft";
 
 /// Our table's name. Any existing contents of this table are overwritten.
-const TABLE: &str = "leasehold";
+pub(crate) const TABLE: &str = "leasehold";
 
 /// Why nftables can't be used.
 #[derive(Debug, thiserror::Error)]
