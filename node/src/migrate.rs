@@ -9,7 +9,7 @@ use leasehold_daemon::support::out;
 use leasehold_model::Role;
 use leasehold_node_config::keepalived;
 use leasehold_node_core::migration::{Phase, RehearsedGroup, Report};
-use leasehold_node_core::timers::{KEEPALIVED_EXITS_WITHIN, SWITCH_BY_HAND_WITHIN, SWITCH_WITHIN};
+use leasehold_node_core::timers::{SWITCH_BY_HAND_WITHIN, SWITCH_WITHIN, SYSTEMCTL_WITHIN};
 use leasehold_proto::control::migrate_request::Action;
 use leasehold_proto::control::{ApplyRequest, MigrateRequest};
 use leasehold_raft::state::NO_REHEARSAL;
@@ -107,7 +107,7 @@ fn status(target: &Target, output: Output) -> anyhow::Result<()> {
 /// Shows the progress of the switch, and returns its last report. The directors need no terminal.
 fn follow(target: &Target, mut report: Report, by_hand: bool) -> anyhow::Result<Report> {
     let limit = if by_hand { SWITCH_BY_HAND_WITHIN } else { SWITCH_WITHIN };
-    let until = Instant::now() + limit + KEEPALIVED_EXITS_WITHIN * 2;
+    let until = Instant::now() + limit + SYSTEMCTL_WITHIN * 2;
     if by_hand && !report.unseen.is_empty() {
         out::note(&format!(
             "no keepalived is visible on {}; if it runs there, as in another container, stop and \

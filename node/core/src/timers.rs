@@ -118,7 +118,12 @@ pub const STATEMENT_FRESH_FOR: Duration = Duration::from_secs(1);
 /// How long a fork is reported after the last statement of the other side.
 pub const RIVAL_LISTED_FOR: Duration = Duration::from_secs(5);
 
-/// When a switch from keepalived is given up, if the directors stop it, and if the operator does.
+/// The time for `systemctl disable` or `enable`. They reload systemd several times, which is slow on
+/// a small machine.
+pub const SYSTEMCTL_WITHIN: Duration = Duration::from_secs(60);
+
+/// When a switch is given up once keepalived is disabled, if the directors stop it, and if the
+/// operator does.
 pub const SWITCH_WITHIN: Duration = Duration::from_secs(20);
 pub const SWITCH_BY_HAND_WITHIN: Duration = Duration::from_secs(600);
 
@@ -206,6 +211,7 @@ mod tests {
                 s(SWITCH_WITHIN),
                 minutes(SWITCH_BY_HAND_WITHIN)
             ),
+            format!("Disabling may take {} s", s(SYSTEMCTL_WITHIN)),
             format!("keepalived has exited, or after {} s", s(KEEPALIVED_EXITS_WITHIN)),
             format!("{GRACE_TTLS} ttls without progress"),
             format!("{} ttls, doubling up to {}", PROBATION_TTLS.0, PROBATION_TTLS.1),

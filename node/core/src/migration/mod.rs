@@ -13,4 +13,4 @@ pub use checks::{CheckedConfig, unallowed_scripts};
 pub use rehearsal::{Inspection, Inspections, judge};
 pub(crate) use report::add_unserved;
 pub use report::{Phase, RehearsedGroup, Report, condition};
-pub use switch::{Keepalived, Step, next_step};
+pub use switch::{Keepalived, Step, is_disabling, next_step};

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use leasehold_model::{Code, Condition, NodeId, Role, Severity};
-use leasehold_raft_core::state::{MigrationPhase, State, SwitchStage};
+use leasehold_raft_core::state::{MigrationPhase, State};
 use serde::{Deserialize, Serialize};
 
-use super::unallowed_scripts;
+use super::{is_disabling, unallowed_scripts};
 use crate::cluster_health::Collector;
 use crate::placement::Director;
 use crate::report::OWN_ADDRESSES_MAX;
@@ -71,15 +71,9 @@ impl Report {
                 let is_hidden =
                     |node: &NodeId| !switch.plan.running.contains(node) && !switch.is_master(*node);
                 unseen = names(state, &switch.stages.keys().copied().filter(is_hidden).collect());
-                let is_disabling =
-                    switch.stages.values().any(|stage| *stage == SwitchStage::Enabled);
-                (
-                    Phase::Switch,
-                    names(
-                        state,
-                        &if is_disabling { switch.plan.running.clone() } else { switch.due() },
-                    ),
-                )
+                let due =
+                    if is_disabling(switch) { switch.plan.running.clone() } else { switch.due() };
+                (Phase::Switch, names(state, &due))
             }
             MigrationPhase::Restore(waiting) => (Phase::Restore, names(state, waiting)),
             MigrationPhase::Takeover(waiting) => (Phase::Takeover, names(state, waiting)),

@@ -10,7 +10,9 @@ use leasehold_raft_core::state::{MigrationChange, MigrationPhase, State, Switch,
 use serde::{Deserialize, Serialize};
 
 use super::report::names;
-use crate::timers::{KEEPALIVED_EXITS_WITHIN, SWITCH_BY_HAND_WITHIN, SWITCH_WITHIN};
+use crate::timers::{
+    KEEPALIVED_EXITS_WITHIN, SWITCH_BY_HAND_WITHIN, SWITCH_WITHIN, SYSTEMCTL_WITHIN,
+};
 
 /// What a director sees of keepalived on its host.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,8 +39,8 @@ pub enum Step {
     Propose(MigrationChange),
 }
 
-/// `elapsed` counts from when this daemon saw the phase begin. `serves` is whether it has bound the
-/// VIPs of all its leases.
+/// `elapsed` counts from when this daemon saw the phase begin, or the [disabling](is_disabling) end.
+/// `serves` is whether it has bound the VIPs of all its leases.
 #[must_use]
 pub fn next_step(
     state: &State,
@@ -64,6 +66,20 @@ pub fn next_step(
     }
 }
 
+/// Whether a director has yet to disable keepalived. Until then, none stops it.
+#[must_use]
+pub fn is_disabling(switch: &Switch) -> bool {
+    switch.stages.values().any(|stage| *stage == SwitchStage::Enabled)
+}
+
+fn time_limit(switch: &Switch) -> Duration {
+    match (switch.plan.by_hand, is_disabling(switch)) {
+        (true, _) => SWITCH_BY_HAND_WITHIN,
+        (false, true) => SYSTEMCTL_WITHIN,
+        (false, false) => SWITCH_WITHIN,
+    }
+}
+
 fn in_switch(
     state: &State,
     switch: &Switch,
@@ -74,7 +90,7 @@ fn in_switch(
     let give_up = |why| Step::Propose(MigrationChange::GiveUp { switch: switch.index, why });
     let reach = |stage| MigrationChange::Progress { switch: switch.index, node, stage };
     let (plan, due, is_master) = (&switch.plan, switch.due(), switch.is_master(node));
-    let limit = if plan.by_hand { SWITCH_BY_HAND_WITHIN } else { SWITCH_WITHIN };
+    let limit = time_limit(switch);
     // keepalived removes its VIPs and services a second before it exits, or else not at all.
     let has_exited = plan.running.contains(&node) && !keepalived.runs;
     let is_idle = if is_master { !keepalived.has_services } else { !keepalived.runs };

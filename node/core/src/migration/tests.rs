@@ -85,7 +85,7 @@ impl Pair {
         let (revision, plan) = (self.state.revision, self.judge().1);
         assert_eq!(self.change(MigrationChange::Arm { revision, plan }), Outcome::Done);
         assert!(matches!(self.step(BACKUP), Step::Disable(_)));
-        assert_eq!(self.step(BACKUP), Step::Wait);
+        assert_eq!(self.step_after(BACKUP, SWITCH_WITHIN), Step::Wait, "disabling has more time");
         assert!(matches!(self.step(MASTER), Step::Disable(_)));
     }
 

@@ -13,7 +13,7 @@ use leasehold_dataplane::plan::Macvlan;
 use leasehold_dataplane::service::Key;
 use leasehold_model::Config;
 use leasehold_node_core::migration::Keepalived;
-use leasehold_node_core::timers::KEEPALIVED_EXITS_WITHIN;
+use leasehold_node_core::timers::SYSTEMCTL_WITHIN;
 use tokio::process::Command;
 use tokio::time::timeout;
 
@@ -81,7 +81,7 @@ pub(super) async fn systemctl(verb: &str) -> anyhow::Result<()> {
     let mut command = Command::new("systemctl");
     command.args(verb.split(' ')).arg(NAME).env_remove("NOTIFY_SOCKET");
     let output = command.stdin(Stdio::null()).kill_on_drop(true).output();
-    let output = timeout(KEEPALIVED_EXITS_WITHIN, output).await.ok();
+    let output = timeout(SYSTEMCTL_WITHIN, output).await.ok();
     let output = output.with_context(|| format!("{shown} did not end in time"))?;
     let output = output.with_context(|| format!("{shown} can't be run"))?;
     let (errors, status) = (String::from_utf8_lossy(&output.stderr), output.status.to_string());

@@ -12,7 +12,7 @@ use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::macvlan::Macvlans;
 use leasehold_dataplane::plan::Macvlan;
 use leasehold_model::NodeId;
-use leasehold_node_core::migration::{Step, next_step};
+use leasehold_node_core::migration::{Step, is_disabling, next_step};
 use leasehold_node_core::report::Fact;
 use leasehold_node_core::timers::SCAN_INTERVAL;
 use leasehold_node_lease::ReportSender;
@@ -89,7 +89,8 @@ impl MigrationThread {
     /// Takes steps until this director is through the phase of `first`.
     async fn follow_phase(&mut self, first: &State) -> anyhow::Result<()> {
         let phase = |state: &State| {
-            (state.migration_phase().map(discriminant), switch(state).map(|switch| switch.index))
+            let part = switch(state).map(|switch| (switch.index, is_disabling(switch)));
+            (state.migration_phase().map(discriminant), part)
         };
         let (node, began, addresses) =
             (self.inputs.raft.node(), Instant::now(), Addresses::open()?);
