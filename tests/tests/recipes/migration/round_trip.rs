@@ -1,11 +1,11 @@
 //! Each set-up is rehearsed, switched and taken back.
 #![expect(clippy::print_stdout, reason = "the figures are for whoever asks to see them")]
 
+use std::process::Command;
 use std::time::Duration;
 
 use leasehold_lab::cluster::SOON;
-use leasehold_lab::vm::with_module;
-use leasehold_lab::{Observation, Result, Returns};
+use leasehold_lab::{Observation, Result, Returns, vm};
 use leasehold_tests::{assert_outages_below, examples, longest_outage};
 
 use super::client::Rounds;
@@ -15,15 +15,16 @@ use super::site::Site;
 const OUTAGE_MAX: Duration = Duration::from_secs(1);
 
 macro_rules! round_trips {
-    ($($name:ident),*) => {
+    ($run:ident: $($name:ident),*) => {
         $(#[test]
         fn $name() -> Result<()> {
-            round_trip(stringify!($name))
+            $run(stringify!($name))
         })*
     };
 }
 
 round_trips!(
+    round_trip:
     active_active,
     dual_stack,
     init_fail,
@@ -41,11 +42,18 @@ round_trips!(
     virtual_mac_ipv6
 );
 
-#[test]
-fn load_balancers_with_ipvs() -> Result<()> {
-    let names =
-        ["lvs_nat", "lvs_direct_http", "lvs_direct_unicast", "lvs_direct_wlc", "lvs_tunnel"];
-    with_module("ip_vs", || names.into_iter().try_for_each(round_trip))
+round_trips!(with_ipvs: lvs_direct_http, lvs_direct_unicast, lvs_direct_wlc, lvs_nat, lvs_tunnel);
+
+fn with_ipvs(name: &str) -> Result<()> {
+    vm::with_module("ip_vs", || {
+        if vm::inside() {
+            // The daemons inherit this. With their own priority, they starve keepalived as it stops.
+            let thread = std::fs::read_link("/proc/thread-self").expect("this thread");
+            let renice = Command::new("renice").arg("1").args(thread.file_name()).output();
+            assert!(renice.expect("renice").status.success());
+        }
+        round_trip(name)
+    })
 }
 
 #[test]

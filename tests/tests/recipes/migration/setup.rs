@@ -15,7 +15,6 @@ pub(super) struct Setup {
     /// The default is a pair with a witness.
     pub directors: Option<usize>,
     pub witness: Option<bool>,
-    pub profile: Option<String>,
     pub subnet: Option<String>,
     pub interface: Option<String>,
     /// The keepalived.conf, for [`for_director`].

@@ -28,7 +28,7 @@ impl Site {
         let cluster = Cluster::start(&Plan {
             directors: setup.directors.unwrap_or(2),
             witness: setup.witness.unwrap_or(true),
-            profile: or(&setup.profile, shipped.profile),
+            profile: if vm::inside() { "wan" } else { shipped.profile },
             subnet: or(&setup.subnet, shipped.subnet),
             subnet6: Some("fd00:1::/64"),
             interface: or(&setup.interface, shipped.interface),
