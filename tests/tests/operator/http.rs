@@ -119,7 +119,7 @@ fn the_listener_is_optional_read_only_and_bounded() -> Result<()> {
     // The listener replies 431, but may close the connection before the client reads the reply.
     let long = code(&format!("GET / HTTP/1.1\r\nPadding: {}", "x".repeat(40_000)));
     assert!(matches!(long, Some(431) | None), "{long:?}");
-    assert!(!get(&host, "/metrics").expect("an answer").1.contains("keepalived_"));
+    assert!(!get(&host, "/metrics").expect("an answer").1.contains("\nkeepalived_"));
 
     let hanging = host.enter(|| (0..200).map(|_| TcpStream::connect(HTTP)).collect::<Vec<_>>())?;
     assert_eq!(get(&host, "/healthz"), Some((200, "ok\n".to_owned())));

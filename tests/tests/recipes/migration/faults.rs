@@ -154,9 +154,11 @@ fn a_refused_or_cancelled_rehearsal_leaves_nothing_to_apply() -> Result<()> {
 
         site.write(0, "/run/ds2.conf", &conf);
         site.rehearse()?;
+        let rehearsed =
+            site.cluster.status(0).expect("a status")["cluster"]["revision"].to_string();
         site.migrate("cancel")?;
         assert!(site.migrate("switch").is_err());
-        assert_refused(site.cluster.cli(0, &["rollback"]), "cancelled rehearsal");
+        assert_refused(site.cluster.cli(0, &["rollback", &rehearsed]), "cancelled rehearsal");
         site.cluster.cli(0, &["reload"])?;
         assert_eq!(site.cluster.instance("web"), None);
         site.rehearse()
