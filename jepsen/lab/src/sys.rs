@@ -31,6 +31,28 @@ pub(crate) fn turn_on(socket: BorrowedFd<'_>, option: PacketOption) -> io::Resul
     if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
+/// Makes a packet socket receive `ethertype` on the interface with this index, or on all for 0.
+pub(crate) fn start_receiving(
+    socket: BorrowedFd<'_>,
+    interface: usize,
+    ethertype: u16,
+) -> io::Result<()> {
+    let address = libc::sockaddr_ll {
+        sll_family: libc::AF_PACKET as u16,
+        sll_protocol: ethertype.to_be(),
+        sll_ifindex: interface as libc::c_int,
+        sll_hatype: 0,
+        sll_pkttype: 0,
+        sll_halen: 0,
+        sll_addr: [0; 8],
+    };
+    let size = size_of_val(&address) as libc::socklen_t;
+    // SAFETY: the descriptor is open as long as it is borrowed; the kernel reads `size` bytes of
+    // `address`, which outlives the call, and keeps no pointer to it.
+    let done = unsafe { libc::bind(socket.as_raw_fd(), (&raw const address).cast(), size) };
+    if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}
+
 /// Where a tcx program runs; the numbers are those of `enum bpf_attach_type`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TcxSide {

@@ -4,7 +4,7 @@ use std::net::Ipv4Addr;
 
 use super::listener::{COLLECT_EVERY, Listener};
 use super::timestamped::TimestampedSocket;
-use super::wire::{link_address, packet_socket};
+use super::wire::link_address;
 use crate::{Host, Mac, Result};
 
 const ETHERTYPE_IPV4: u16 = 0x0800;
@@ -72,7 +72,7 @@ impl AdvertWatch {
 
 fn open(interfaces: &[String]) -> Result<Vec<TimestampedSocket>> {
     let open_socket = |name: &String| {
-        TimestampedSocket::new(packet_socket(&link_address(name)?, ETHERTYPE_IPV4)?)
+        TimestampedSocket::on_link(link_address(name)?.ifindex(), ETHERTYPE_IPV4, |_| Ok(()))
     };
     interfaces.iter().map(open_socket).collect()
 }
@@ -105,6 +105,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::observer::packet_socket;
     use crate::{LabError, now_ns};
 
     /// A VRRPv2 advert frame for VRID 51 with priority 150. The IPv4 header has `words` 32-bit

@@ -5,13 +5,13 @@
 
 use std::net::{Ipv4Addr, SocketAddrV4};
 
-use socket2::{SockFilter, SockRef};
+use socket2::SockFilter;
 
 use super::frame::ETHERTYPE_IPV4;
 use super::listener::Listener;
 use super::timestamped::TimestampedSocket;
-use super::wire::{link_address, packet_socket};
-use crate::{Host, LabError, Result};
+use super::wire::link_address;
+use crate::{Host, Result};
 
 /// The most SYNs to keep: several minutes' worth at 10,000 a second. Any more are counted as lost.
 const SYNS_MAX: usize = 8_000_000;
@@ -92,11 +92,9 @@ const FIRST_PACKETS: [SockFilter; 10] = {
 };
 
 fn open(interface: &str) -> Result<TimestampedSocket> {
-    let socket = packet_socket(&link_address(interface)?, ETHERTYPE_IPV4)?;
-    SockRef::from(&socket)
-        .attach_filter(&FIRST_PACKETS)
-        .map_err(LabError::system("attaching a packet filter"))?;
-    TimestampedSocket::new(socket)
+    TimestampedSocket::on_link(link_address(interface)?.ifindex(), ETHERTYPE_IPV4, |socket| {
+        socket.attach_filter(&FIRST_PACKETS)
+    })
 }
 
 /// Reads the destination and the source port of a frame that passed the filter.
@@ -116,6 +114,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::LabError;
     use crate::now_ns;
 
     #[test]

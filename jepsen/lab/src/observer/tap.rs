@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::os::fd::AsFd;
 
 use nix::net::if_::if_nametoindex;
-use socket2::{Domain, Protocol, SockFilter, Socket, Type};
+use socket2::SockFilter;
 
 use super::frame::{ETHERTYPE_ARP, ETHERTYPE_IPV4, ETHERTYPE_IPV6};
 use super::listener::Listener;
@@ -113,12 +113,10 @@ fn add(collected: &[(IpAddr, Frame)], frames_lost: u64, directors: &[Mac], seen:
 
 fn open(vips: &[IpAddr]) -> Result<TimestampedSocket> {
     let bridge = if_nametoindex("br0").map_err(LabError::errno("looking up the bridge"))?;
-    let protocol = Protocol::from(i32::from(EVERY_ETHERTYPE.to_be()));
-    let socket = Socket::new(Domain::PACKET, Type::RAW, Some(protocol))
-        .and_then(|socket| socket.attach_filter(&filter(bridge, vips)).map(|()| socket))
-        .and_then(|socket| turn_on(socket.as_fd(), PacketOption::IgnoreOutgoing).map(|()| socket))
-        .map_err(LabError::system("opening a tap on the bridge"))?;
-    TimestampedSocket::new(socket.into())
+    TimestampedSocket::on_link(0, EVERY_ETHERTYPE, |socket| {
+        socket.attach_filter(&filter(bridge, vips))?;
+        turn_on(socket.as_fd(), PacketOption::IgnoreOutgoing)
+    })
 }
 
 /// A socket filter that passes a frame if the last four bytes of its source address match a VIP.

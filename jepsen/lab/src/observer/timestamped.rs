@@ -1,14 +1,16 @@
 //! A socket with kernel timestamps, so arrival times are exact even if packets are read late.
 
-use std::io::IoSliceMut;
+use std::io::{self, IoSliceMut};
 use std::net::IpAddr;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
 use nix::errno::Errno;
 use nix::sys::socket::sockopt::{RcvBufForce, ReceiveTimestampns, RxqOvfl};
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, setsockopt};
 use nix::time::ClockId;
+use socket2::{Domain, Socket, Type};
 
+use crate::sys::start_receiving;
 use crate::wait::clock_ns;
 use crate::{LabError, Result, now_ns};
 
@@ -39,6 +41,22 @@ impl TimestampedSocket {
             .and_then(|()| setsockopt(&socket, RxqOvfl, &1))
             .map_err(LabError::errno("setting up the observer's socket"))?;
         Ok(TimestampedSocket { socket, frames_lost: 0 })
+    }
+
+    /// A packet socket on the interface with this index, or on all for 0. It receives nothing until
+    /// it is set up, since frames that overflow its first, small buffer would count as lost.
+    pub(super) fn on_link(
+        interface: usize,
+        ethertype: u16,
+        set_up: impl FnOnce(&Socket) -> io::Result<()>,
+    ) -> Result<TimestampedSocket> {
+        let socket = Socket::new(Domain::PACKET, Type::RAW, None)
+            .and_then(|socket| set_up(&socket).map(|()| socket))
+            .map_err(LabError::system("opening a packet socket"))?;
+        let ready = TimestampedSocket::new(socket.into())?;
+        start_receiving(ready.socket.as_fd(), interface, ethertype)
+            .map_err(LabError::system("binding a packet socket"))?;
+        Ok(ready)
     }
 
     /// Calls `take` for every packet that has arrived since the last call.

@@ -29,7 +29,7 @@ impl Wire {
         })?;
         let socket = |needed: bool, ethertype| {
             needed
-                .then(|| packet_socket(&address, ethertype).and_then(TimestampedSocket::new))
+                .then(|| TimestampedSocket::on_link(address.ifindex(), ethertype, |_| Ok(())))
                 .transpose()
         };
         Ok(Wire {
