@@ -195,6 +195,8 @@ fn ten_thousand_checks_leave_no_sockets_on_the_real_server() {
         }
     });
     assert_eq!(server.join().expect("it has closed every connection"), 1000);
+    let lingering = in_ns(&bed.client, connections);
+    assert!(lingering.len() < 50, "more than the few whose last packet was lost: {lingering:?}");
     let left = lasting_connections(&bed.director, Some(TIME_WAIT));
     assert_eq!(left, Vec::<String>::new(), "with the director, which ends them first");
     assert_eq!(
