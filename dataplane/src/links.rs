@@ -41,6 +41,14 @@ impl Link {
             && all.get(&macvlan.parent).is_some_and(|parent| self.parent == Some(parent.index))
     }
 
+    /// Whether a VIP that another program has bound to this interface is that of `home`. keepalived
+    /// may use a macvlan or an ipvlan, but a VLAN has its own link-local addresses.
+    #[must_use]
+    pub fn serves_vip_of(&self, home: &Self, is_link_local: bool) -> bool {
+        let shares_addresses = !is_link_local || self.mac.is_some_and(Macvlan::is_virtual);
+        self.index == home.index || (self.parent == Some(home.index) && shares_addresses)
+    }
+
     /// Whether directors can exchange hellos over this interface when it is up.
     #[must_use]
     pub fn carries_hellos(&self) -> bool {

@@ -62,6 +62,28 @@ pub fn who_answers(
     ask(interface, link, source.flatten(), addresses, within, pacing).map_err(failed)
 }
 
+/// Like [`who_answers`], but probes a second time after `pause`, since a frame may be lost.
+///
+/// # Errors
+/// If frames cannot be sent or received on the interface.
+pub fn who_answers_either_probe(
+    interface: &str,
+    addresses: &[IpAddr],
+    [pause, within]: [Duration; 2],
+    pacing: Pacing<'_>,
+) -> Result<Option<Answers>, DataplaneError> {
+    let mut all = Answers::new();
+    for wait in [pause, within].into_iter().filter(|_| !addresses.is_empty()) {
+        let Some(answers) = who_answers(interface, addresses, wait, pacing)? else {
+            return Ok(None);
+        };
+        answers
+            .into_iter()
+            .for_each(|(address, macs)| all.entry(address).or_default().extend(macs));
+    }
+    Ok(Some(all))
+}
+
 /// Like [`who_answers`], without the machines that answer for any address, as a cloud's gateway does.
 ///
 /// # Errors

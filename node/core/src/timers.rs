@@ -25,6 +25,13 @@ pub const BALANCE_AFTER: Duration = Duration::from_secs(10);
 /// master only from a director's next report.
 pub const YIELD_SETTLES: Duration = Duration::from_secs(1);
 
+/// How often the VIPs of a free instance that yields are probed, and how long a reply may take.
+pub const YIELD_PROBE_INTERVAL: Duration = Duration::from_millis(500);
+pub const YIELD_REPLY_WITHIN: Duration = Duration::from_millis(100);
+
+/// After this many advert intervals, a foreign backup of any priority has replaced a dead master.
+pub const FOREIGN_ELECTION_INTERVALS: u32 = 4;
+
 /// How long a director waits for its real server checks to match those of a director that serves a
 /// shared instance. If the results differ for longer, the joining director may be right.
 pub const AGREES_WITHIN: Duration = Duration::from_secs(30);
@@ -173,6 +180,9 @@ mod tests {
             format!("admitted less than {} s ago", s(JOINS_WITHIN)),
             format!("eligible for {} s", s(BALANCE_AFTER)),
             format!("stays free for {} s", s(YIELD_SETTLES)),
+            format!("two probes every {} ms", YIELD_PROBE_INTERVAL.as_millis()),
+            format!("waits {} ms for an answer", YIELD_REPLY_WITHIN.as_millis()),
+            format!("silent for {FOREIGN_ELECTION_INTERVALS} advert intervals"),
             format!("or after {} s", s(AGREES_WITHIN)),
             format!("| lost hellos | {} s", s(HELLO_INTERVAL * HELLO_ROUNDS)),
             format!("{} s, doubling up to {} s", s(BIND_RETRY.first), s(BIND_RETRY.longest)),

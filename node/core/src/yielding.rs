@@ -10,10 +10,7 @@ use std::time::Duration;
 use leasehold_dataplane_core::vrrp::LeaseState;
 use leasehold_model::BootNanos;
 
-const PROBE_INTERVAL: Duration = Duration::from_millis(500);
-
-/// After this many advert intervals, a backup of any priority has replaced a dead master.
-const ELECTION_INTERVALS: u32 = 4;
+use crate::timers::{FOREIGN_ELECTION_INTERVALS, YIELD_PROBE_INTERVAL};
 
 /// Where another program on this host has bound a VIP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,8 +76,8 @@ impl ForeignUse {
         if self.poll_timeout().is_none_or(|due| begun < due) {
             return;
         }
-        self.next_probe = begun.after(PROBE_INTERVAL);
-        let election = advert_interval * ELECTION_INTERVALS;
+        self.next_probe = begun.after(YIELD_PROBE_INTERVAL);
+        let election = advert_interval * FOREIGN_ELECTION_INTERVALS;
         if is_answered {
             self.finding = Finding::Answered;
         } else if self.finding == Finding::Answered {

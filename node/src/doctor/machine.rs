@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use leasehold_daemon::director::guard;
 use leasehold_daemon::director::kernel::lifetime;
+use leasehold_daemon::director::{guard, processes_named};
 use leasehold_dataplane::Capability;
 use leasehold_dataplane::fence::{Fence, Hook};
 use leasehold_dataplane::sysctl;
@@ -144,26 +144,12 @@ fn virtual_machine() -> Option<Finding> {
 }
 
 fn competing_programs() -> Vec<Finding> {
-    let Ok(processes) = fs::read_dir("/proc") else { return Vec::new() };
-    let here = fs::read_link("/proc/self/ns/net").ok();
-    let mut found = Vec::new();
-    for process in processes.flatten() {
-        let path = process.path();
-        let Ok(name) = fs::read_to_string(path.join("comm")) else { continue };
-        let name = name.trim();
-        if COMPETING_PROGRAMS.contains(&name) && fs::read_link(path.join("ns/net")).ok() == here {
-            let pid = process.file_name();
-            found.push(Finding::warning(
-                "rivals",
-                format!(
-                    "{name} is also running (pid {}); make sure that it does not manage the same \
-                     addresses",
-                    pid.display()
-                ),
-            ));
-        }
-    }
-    found
+    let running = COMPETING_PROGRAMS
+        .into_iter()
+        .flat_map(|name| processes_named(name).map(move |pid| (name, pid)));
+    let remedy = "make sure that it does not manage the same addresses";
+    let texts = running.map(|(name, pid)| format!("{name} is also running (pid {pid}); {remedy}"));
+    texts.map(|text| Finding::warning("rivals", text)).collect()
 }
 
 /// Checks the sysctls of an interface that VIPs are bound to.

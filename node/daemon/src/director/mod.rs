@@ -27,3 +27,5 @@ pub mod leftovers;
 pub(crate) mod script;
 
 mod hmac_keys;
+
+pub use tracking::processes::processes_named;

@@ -10,14 +10,12 @@ use futures::future::try_join_all;
 use leasehold_dataplane::frame::Mac;
 use leasehold_dataplane::links::Link;
 use leasehold_dataplane::pace::{Pace, Purpose};
-use leasehold_dataplane::probe::{Answers, Pacing, who_answers};
+use leasehold_dataplane::probe::{Answers, Pacing, who_answers_either_probe};
 use leasehold_model::Config;
 use leasehold_node_core::plan::added_vips;
 use leasehold_node_core::timers::PREFLIGHT_CHECK_WITHIN;
 use leasehold_raft::state::State;
 
-/// Each address is probed this often, since a frame may be lost.
-const ROUNDS: usize = 2;
 const REPLY_TIMEOUT: Duration = Duration::from_millis(200);
 /// With a pace, only the VIPs that fit into a round of this length are probed.
 const ROUND_TIME: Duration = Duration::from_secs(2);
@@ -111,21 +109,15 @@ struct Prober {
 impl Prober {
     /// `last_timeout` is the wait after the last round.
     fn ask(&self, addresses: &[IpAddr], last_timeout: Duration) -> anyhow::Result<Answers> {
-        let mut all = Answers::new();
-        if addresses.is_empty() {
-            return Ok(all);
-        }
         let is_cancelled = &|| Instant::now() > self.until;
         let pacing = Pacing { pace: &self.pace, purpose: Purpose::PreflightProbe, is_cancelled };
-        for round in 1..=ROUNDS {
-            let timeout = if round == ROUNDS { last_timeout } else { REPLY_TIMEOUT };
-            let answers = who_answers(&self.interface, addresses, timeout, pacing)?;
-            for (address, macs) in answers.context(NO_TIME)? {
-                for mac in macs.into_iter().filter(|mac| !self.own.contains(mac)) {
-                    all.entry(address).or_default().insert(mac);
-                }
-            }
-        }
-        Ok(all)
+        let waits = [REPLY_TIMEOUT, last_timeout];
+        let mut answers = who_answers_either_probe(&self.interface, addresses, waits, pacing)?
+            .context(NO_TIME)?;
+        answers.retain(|_, macs| {
+            macs.retain(|mac| !self.own.contains(mac));
+            !macs.is_empty()
+        });
+        Ok(answers)
     }
 }

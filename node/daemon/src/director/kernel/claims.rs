@@ -76,7 +76,7 @@ impl Claims {
             for entry in &bound {
                 // In doubt, the other program serves the VIP.
                 let claim = links.as_ref().map_or(Claim::OnLink, |links| {
-                    claim_on(&entry.interface, &vips[&entry.address], links)
+                    claim_on(entry.address, &entry.interface, &vips[&entry.address], links)
                 });
                 let greatest = claimed.entry(entry.address).or_insert(claim);
                 *greatest = claim.max(*greatest);
@@ -93,11 +93,17 @@ impl Claims {
 }
 
 /// Judges a VIP that is bound to `interface`, and belongs on the `configured` interfaces.
-fn claim_on(interface: &str, configured: &[&str], links: &BTreeMap<String, Link>) -> Claim {
+fn claim_on(
+    vip: IpAddr,
+    interface: &str,
+    configured: &[&str],
+    links: &BTreeMap<String, Link>,
+) -> Claim {
     let mut homes = configured.iter().filter_map(|name| links.get(*name));
-    let is_on_link = links.get(interface).is_some_and(|link| {
-        link.up && homes.any(|home| home.index == link.index || link.parent == Some(home.index))
-    });
+    let is_link_local = matches!(vip, IpAddr::V6(vip) if vip.is_unicast_link_local());
+    let is_on_link = links
+        .get(interface)
+        .is_some_and(|link| link.up && homes.any(|home| link.serves_vip_of(home, is_link_local)));
     if is_on_link { Claim::OnLink } else { Claim::OffLink }
 }
 
@@ -121,8 +127,17 @@ mod tests {
             };
             let links =
                 all.map(|(name, index, parent)| (name.to_owned(), link(index, parent))).into();
-            let in_use = all.map(|(name, ..)| claim_on(name, &["eth0"], &links) == Claim::OnLink);
-            assert_eq!(in_use, [false, up, up]);
+            let in_use = |vip: &str| {
+                all.map(|(name, ..)| {
+                    claim_on(vip.parse().unwrap(), name, &["eth0"], &links) == Claim::OnLink
+                })
+            };
+            assert_eq!(in_use("192.0.2.1"), [false, up, up]);
+            assert_eq!(
+                in_use("fe80::1"),
+                [false, up, false],
+                "the child has no virtual MAC address"
+            );
         }
     }
 }

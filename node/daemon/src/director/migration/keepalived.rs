@@ -1,15 +1,13 @@
 //! Finds keepalived on this host, and controls its systemd unit.
 
 use std::collections::BTreeSet;
-use std::fs::read_link;
 use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, ensure};
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::ipvs::{self, Ipvs};
-use leasehold_dataplane::links::{self, Link};
-use leasehold_dataplane::plan::Macvlan;
+use leasehold_dataplane::links;
 use leasehold_dataplane::service::Key;
 use leasehold_model::Config;
 use leasehold_node_core::migration::Keepalived;
@@ -28,10 +26,9 @@ pub(super) fn runs() -> bool {
 
 /// A process of such a keepalived. While the `known` process lives, no other is read.
 pub(super) fn find(known: Option<u32>) -> Option<u32> {
-    known.filter(|pid| processes::is_named(*pid, NAME)).or_else(|| {
-        let own = read_link("/proc/self/ns/net").ok();
-        processes::named(NAME).find(|pid| read_link(format!("/proc/{pid}/ns/net")).ok() == own)
-    })
+    known
+        .filter(|pid| processes::is_named(*pid, NAME))
+        .or_else(|| processes::processes_named(NAME).next())
 }
 
 pub(super) async fn observe(
@@ -49,13 +46,9 @@ pub(super) async fn observe(
             let Some(wanted) = links.get(instance.interface_of(vip, director)) else {
                 return false;
             };
-            // keepalived may use a macvlan or an ipvlan. A VLAN has its own link-local addresses.
-            let is_child = |link: &Link| {
-                link.parent == Some(wanted.index)
-                    && (instance.zoned(vip).zone == 0 || link.mac.is_some_and(Macvlan::is_virtual))
-            };
+            let is_link_local = instance.zoned(vip).zone != 0;
             let mut places =
-                links.iter().filter(|(_, link)| link.index == wanted.index || is_child(link));
+                links.iter().filter(|(_, link)| link.serves_vip_of(wanted, is_link_local));
             places.any(|(name, _)| bound.contains(&(vip.address, name)))
         });
         vips.extend(here.map(|vip| (name.clone(), vip.address)));

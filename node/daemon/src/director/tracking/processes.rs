@@ -83,9 +83,11 @@ pub(super) fn scan(names: &Names, without: &BTreeSet<u32>) -> (Counts, BTreeSet<
     (counts, pids)
 }
 
-/// The running processes with this name.
-pub(crate) fn named(name: &str) -> impl Iterator<Item = u32> {
-    all_pids().filter(|pid| is_named(*pid, name))
+/// The running processes with this name in this network namespace.
+pub fn processes_named(name: &str) -> impl Iterator<Item = u32> {
+    let own = fs::read_link("/proc/self/ns/net").ok();
+    let named = all_pids().filter(|pid| is_named(*pid, name));
+    named.filter(move |pid| fs::read_link(format!("/proc/{pid}/ns/net")).ok() == own)
 }
 
 pub(crate) fn is_named(pid: u32, name: &str) -> bool {

@@ -3,18 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::pace::Purpose;
 use leasehold_dataplane::probe::{self, Pacing};
 use leasehold_model::BootNanos;
 use leasehold_node_core::plan::LinkVips;
+use leasehold_node_core::timers::YIELD_REPLY_WITHIN;
 
 use super::VrrpThread;
-
-/// A takeover from another router waits this long.
-const REPLY_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A router has all the VIPs of an instance or none, so a few of them tell.
 const VIPS_PER_INSTANCE: usize = 3;
@@ -47,12 +44,13 @@ impl VrrpThread {
             for (interface, mut names) in links {
                 let vips: Vec<_> = names.keys().copied().collect();
                 let ask = |addresses: &[IpAddr], timeout| {
-                    probe::who_answers(&interface, addresses, timeout, pacing)
+                    let waits = [YIELD_REPLY_WITHIN / 2, timeout];
+                    probe::who_answers_either_probe(&interface, addresses, waits, pacing)
                         .map(Option::unwrap_or_default)
                 };
                 let all = LinkVips::of(&config, &director, &interface);
                 // A link that is down must not keep the other directors from the instance.
-                if let Ok(answers) = all.owners(&vips, REPLY_TIMEOUT, ask) {
+                if let Ok(answers) = all.owners(&vips, YIELD_REPLY_WITHIN, ask) {
                     answered.extend(answers.keys().filter_map(|vip| names.remove(vip)));
                 }
             }
