@@ -6,6 +6,7 @@ mod leader_query;
 pub(crate) mod log_copy;
 mod server;
 mod signatures;
+mod stand_in;
 mod upload;
 pub(crate) mod wire;
 
@@ -18,4 +19,5 @@ pub(crate) use log_copy::{LogRequest, serve_log};
 pub(crate) use server::RaftHandler;
 pub use server::{CallerLookup, RaftService, server_builder};
 pub(crate) use signatures::Signatures;
+pub(crate) use stand_in::SpareVoter;
 pub(crate) use upload::{ChunkedUpload, Inbox, Pace};

@@ -17,6 +17,7 @@ mod restored;
 mod revise;
 mod round;
 mod settings;
+mod spare_vote;
 mod status;
 mod via_leader;
 mod witness;
@@ -114,6 +115,7 @@ struct Inner {
     last_round: heartbeat::LastRound,
     discovery: Arc<LeaderDiscovery>,
     policy: policy::PolicyState,
+    spare_vote: spare_vote::SpareVoteStatus,
     acks: Arc<Acks>,
     inbox: Arc<Inbox>,
     signatures: Arc<Signatures>,
@@ -161,9 +163,11 @@ impl RaftNode {
         if signatures.is_restricted() {
             state_machine.copy_snapshots_from(copies);
         }
+        let spare_vote = spare_vote::SpareVoteStatus::default();
         let mut context = EngineContext {
             settings: watch::Sender::new(settings),
             last_round: heartbeat::LastRound::new(),
+            won_spare: spare_vote.won.subscribe(),
             log,
             compact,
             channels,
@@ -188,6 +192,7 @@ impl RaftNode {
             last_round: context.last_round.clone(),
             discovery: Arc::default(),
             policy: policy::PolicyState::default(),
+            spare_vote,
             acks: Arc::clone(&context.acks),
             inbox: Arc::default(),
             signatures,

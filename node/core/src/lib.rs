@@ -37,6 +37,7 @@ pub mod renewals;
 pub mod report;
 pub mod sent_probes;
 pub mod serving;
+pub mod spare_vote;
 pub mod status;
 pub mod timers;
 pub mod timing_measurement;

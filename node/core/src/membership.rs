@@ -84,12 +84,19 @@ impl MembershipView {
         all
     }
 
+    /// The steps that change no vote, and so may be taken beside a spare vote.
+    #[must_use]
+    pub fn steps_of_learners(&self, members: &BTreeSet<NodeId>) -> Steps {
+        let [voters] = self.voter_sets.as_slice() else { return Steps::default() };
+        self.steps(&members.union(voters).map(|node| (*node, voters.contains(node))).collect())
+    }
+
     /// The unreachable voters, if removing `node` would leave no majority; `None` if it is safe.
     #[must_use]
     pub fn missing_for_removal(&self, node: NodeId) -> Option<BTreeSet<NodeId>> {
         self.voter_sets.iter().find_map(|set| {
             let mut left = set.clone();
-            left.remove(&node);
+            left.retain(|voter| *voter != node && !voter.is_spare());
             self.no_majority(&left)
         })
     }

@@ -140,6 +140,33 @@ pub const KEEPALIVED_EXITS_WITHIN: Duration = Duration::from_secs(10);
 /// How long a stop waits for the votes to move, unless the ttl is long.
 pub const GIVE_UP_VOTE_WITHIN: Duration = Duration::from_secs(20);
 
+/// How long a pair must have been in contact before it arms. The time grows with each arming.
+pub const ARM_AFTER: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(40));
+
+/// How long after the last arming that time is back at its first value.
+pub const ARMINGS_FORGOTTEN_AFTER: Duration = Duration::from_secs(120);
+
+/// How often each director reads the spare's record, and how soon it repeats a failed read.
+pub const ARBITER_READ_INTERVAL: Duration = Duration::from_secs(5);
+pub const ARBITER_RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// The time for a call to the arbiter. A slower arbiter counts as failing.
+pub const ARBITER_CALL_WITHIN: Duration = Duration::from_secs(3);
+
+/// The time for a claim, which is worth waiting for, and the pauses before further claims.
+pub const CLAIM_WITHIN: Duration = Duration::from_secs(15);
+pub const CLAIM_RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(2));
+
+/// How long Raft must be unable to commit, at least, before a director claims the spare vote.
+pub const CLAIM_WITHOUT_COMMITS_AFTER: Duration = Duration::from_secs(2);
+
+/// How many ttls longer the worse director waits before its claim.
+pub const CLAIM_DELAY_TTLS: u32 = 2;
+
+/// For how many ttls a winner keeps the spare vote. A grant that followed the change of the voters
+/// would have to wait for that change to be cleared.
+pub const WINNER_GRANTS_WITHIN_TTLS: u32 = 2;
+
 /// How often a stopping member checks whether the quorum still needs it.
 pub const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 

@@ -15,13 +15,24 @@ pub const PRICE_OF_DYNAMIC: &str = "with a dynamic quorum, clean stops can leave
     majority of the machines then serves nothing without that director, and a change may be on its \
     disk alone";
 
-/// The members that should vote. `absent` are known to be down, or not ready to vote.
+/// The members that should vote, and the spare of a pair that should be armed. `absent`
+/// are known to be down, or not ready to vote.
 #[must_use]
 pub fn wanted_voters(state: &State, absent: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let chosen = state.members.iter().filter(|(_, member)| member.votes).map(|(node, _)| *node);
     let Some(voters) = state.voters.last().filter(|_| state.dynamic_quorum) else {
         return chosen.collect();
     };
+    // An armed pair leaves a failure to the claims, so that a grant precedes the change of the voters.
+    let may_be_armed = |armed: &BTreeSet<NodeId>| {
+        state.voters.contains(armed)
+            || (state.sole_voter().is_some()
+                && voters.is_subset(armed)
+                && armed.is_disjoint(absent))
+    };
+    if let Some(armed) = state.armed_voters().filter(may_be_armed) {
+        return armed;
+    }
     let staying = staying(state, absent);
     let kept: BTreeSet<_> = chosen.filter(|node| voters.contains(node)).collect();
     if kept.len() >= FAULT_TOLERANT && is_majority(&staying, &kept) {

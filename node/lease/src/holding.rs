@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use leasehold_model::{BootNanos, Cause, Eligibility, GroupId};
+use leasehold_model::{BootNanos, Cause, Eligibility, GroupId, NodeId};
 use leasehold_node_core::leader::{Leases, MemberReport};
 use leasehold_node_core::member::{KernelCommand, Member, MemberCommand};
 use leasehold_node_core::renewals::Liveness;
@@ -48,6 +48,7 @@ pub enum Order {
 pub struct Inputs<D> {
     pub state: watch::Receiver<Arc<State>>,
     pub leadership: watch::Receiver<Leadership>,
+    pub won_spare: watch::Receiver<Option<NodeId>>,
     pub eligibility: watch::Receiver<Eligibility>,
     pub orders: mpsc::Receiver<Order>,
     /// The serial of the last completed [`KernelCommand::Bind`]. The channel is closed on a
@@ -70,6 +71,9 @@ pub async fn run(
     mut inputs: Inputs<impl Datagrams>,
 ) -> Option<u64> {
     inputs.state.mark_changed();
+    if inputs.won_spare.borrow().is_some() {
+        inputs.won_spare.mark_changed();
+    }
     inputs.eligibility.mark_changed();
     let urgent_to_leader = inputs.to_leader.on_this_runtime();
     Holding {
@@ -114,6 +118,11 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
                     changed.ok()?;
                     let state = self.inputs.state.borrow_and_update().clone();
                     self.member.handle_applied(state, boot_now());
+                }
+                Ok(()) = self.inputs.won_spare.changed() => {
+                    self.check_clock();
+                    let spare = *self.inputs.won_spare.borrow_and_update();
+                    self.member.handle_win(spare, boot_now());
                 }
                 changed = self.inputs.leadership.changed() => {
                     changed.ok()?;

@@ -1,5 +1,6 @@
 //! The event loops for the `Leader` and `Member` state machines of `node/core`, and the RPCs
-//! between them. [`membership`] has the loop that changes the voters.
+//! between them. [`membership`] has the loop that changes the voters, and [`spare_vote`] the loop
+//! that calls a pair's arbiter.
 //!
 //! A renewal goes from [`holding`] through [`ToVoters`] to the same loop on each voter. Reports and
 //! releases go through [`ToLeader`] and the leader's [`LeaseService`] to its [`governor`]. The
@@ -15,6 +16,7 @@ pub mod membership;
 mod outages;
 mod report;
 mod service;
+pub mod spare_vote;
 pub mod stop;
 mod to_leader;
 mod to_voters;

@@ -9,12 +9,13 @@ use std::time::Duration;
 
 use leasehold_model::{BootNanos, NodeId};
 use leasehold_node_core::membership::{MembershipView, Step, Steps, Wait};
+use leasehold_node_core::spare_vote::{VoterStep, next_voter_step};
 use leasehold_node_core::timers::{EXIT_POLL_INTERVAL, GIVE_UP_VOTE_WITHIN};
 use leasehold_node_core::votes::{counted_on, may_exit, wanted_voters};
 use leasehold_raft::Peer;
 use leasehold_raft::clock::boot_now;
 use leasehold_raft::leadership::Reason;
-use leasehold_raft::lease::Timing;
+use leasehold_raft::lease::{Timing, spare_among};
 use leasehold_raft::node::{Members, MembershipError, RaftNode};
 use leasehold_raft::state::{Command, State};
 
@@ -44,18 +45,24 @@ pub async fn reconcile(raft: RaftNode) {
     let mut failed: BTreeMap<Step, BootNanos> = BTreeMap::new();
     let mut waiting = BTreeMap::new();
     loop {
-        let (steps, view) = {
+        let ((steps, of_spare), view) = {
             let (now, timing) = (leadership.borrow_and_update().clone(), raft.timing());
             let state = state.borrow_and_update().clone();
             let is_settled =
                 state.renews_with_voters() || boot_now().since(now.since) > settle_time(&timing);
             if now.is_leader && is_settled {
                 let view = current_view(&raft, timing.ttl);
-                (view.steps(&wanted(&raft, &state, &view)), Some(view))
+                (next_steps(&raft, &state, &view), Some(view))
             } else {
-                (Steps::default(), None)
+                ((Steps::default(), None), None)
             }
         };
+        if let Some((step, view)) = of_spare.zip(view.as_ref())
+            && raft.voters_are_settled()
+            && move_spare(&raft, step, view).await
+        {
+            continue;
+        }
         if !steps.waiting.is_empty() {
             raft.end_idle();
         }
@@ -90,15 +97,47 @@ pub async fn reconcile(raft: RaftNode) {
     }
 }
 
-/// The desired membership: each member, and whether it should vote.
-fn wanted(raft: &RaftNode, state: &State, view: &MembershipView) -> BTreeMap<NodeId, bool> {
+/// The ordinary steps, and the step of a spare vote. While there is a spare, only the latter moves votes.
+fn next_steps(raft: &RaftNode, state: &State, view: &MembershipView) -> (Steps, Option<VoterStep>) {
     let mut absent = raft.liveness().borrow().failed_members();
-    // Renewals show a failure late, and a failed member must not count towards a new vote.
-    let within = raft.timing().ttl + state.idle_interval();
-    let is_ready = |node: NodeId| view.caught_up.contains(&node) && raft.reaches(node, within);
-    absent.extend(view.learners.iter().filter(|node| !is_ready(**node)));
-    let voters = wanted_voters(state, &absent);
-    state.members.keys().map(|node| (*node, voters.contains(node))).collect()
+    absent.extend(view.learners.iter().filter(|node| !is_ready_to_vote(raft, state, **node)));
+    let (wanted, members) = (wanted_voters(state, &absent), state.members.keys().copied());
+    if spare_among(&view.voter_sets).is_none() && !wanted.iter().any(|voter| voter.is_spare()) {
+        return (view.steps(&members.map(|node| (node, wanted.contains(&node))).collect()), None);
+    }
+    let of_spare = (state.voters == view.voter_sets)
+        .then(|| next_voter_step(state, &wanted, raft.node(), raft.uses_spare_vote()));
+    (view.steps_of_learners(&members.collect()), of_spare.flatten())
+}
+
+/// Renewals show a failure late, and a failed member must not count towards a new vote.
+pub(crate) fn is_ready_to_vote(raft: &RaftNode, state: &State, node: NodeId) -> bool {
+    raft.is_nearly_caught_up(node) && raft.reaches(node, raft.timing().ttl + state.idle_interval())
+}
+
+/// Returns true if the voters have changed.
+async fn move_spare(raft: &RaftNode, step: VoterStep, view: &MembershipView) -> bool {
+    let VoterStep::Replace(sets) = step else {
+        // A leader commits nothing during a transfer, so it begins none to a lost peer.
+        if !raft.liveness().borrow().misses_peer {
+            hand_over(raft).await;
+        }
+        return false;
+    };
+    let result = raft.replace_voters(&view.voter_sets, &sets).await;
+    match (&result, sets.len(), spare_among(&sets)) {
+        (Err(error), ..) => tracing::warn!(%error, "could not move the spare vote yet"),
+        (Ok(()), 1, Some(_)) => tracing::info!("the pair is armed"),
+        (Ok(()), 1, None) => tracing::info!("the pair has one vote again"),
+        (Ok(()), ..) => {}
+    }
+    result.is_ok()
+}
+
+async fn hand_over(raft: &RaftNode) {
+    if let Err(error) = raft.change_leader(Reason::LosesVote).await {
+        tracing::warn!(%error, "cannot hand over the leadership; this node stays a voter");
+    }
 }
 
 /// With a dynamic quorum, announces that this daemon stops, and waits until the quorum does not need
@@ -232,9 +271,7 @@ async fn take_step(raft: &RaftNode, step: Step, view: &MembershipView) -> bool {
         }
         // A leader cannot demote or remove itself, so it hands over to another voter.
         Err(MembershipError::Leads(_)) => {
-            if let Err(error) = raft.change_leader(Reason::LosesVote).await {
-                tracing::warn!(%error, "cannot hand over the leadership; this node stays a voter");
-            }
+            hand_over(raft).await;
             false
         }
         Err(error) => {

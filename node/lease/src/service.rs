@@ -217,6 +217,7 @@ impl Lease for LeaseService {
         }
         let member = self.raft.state().borrow().name_of(from);
         tracing::warn!(%member, leases = request.released.len(), "a guard reported a dead daemon");
+        self.raft.record_death();
         if request.stand_for_election {
             governor::change_leader(self.raft.clone(), Reason::Died(from));
         }

@@ -41,3 +41,20 @@ id! {
     /// there is no configuration yet.
     Revision(u64)
 }
+
+impl NodeId {
+    /// No log index has this bit, so no member's id has it.
+    const SPARE_BIT: u64 = 1 << 63;
+
+    /// The id of a pair's spare vote. It must be `random`, since clusters may share an arbiter.
+    #[must_use]
+    pub const fn spare(random: u64) -> Self {
+        Self(random | Self::SPARE_BIT)
+    }
+
+    /// Whether this is a spare vote, which counts in a quorum but is no member.
+    #[must_use]
+    pub const fn is_spare(self) -> bool {
+        self.0 & Self::SPARE_BIT != 0
+    }
+}

@@ -21,7 +21,7 @@ use tonic::{Code, Response, Status};
 
 use super::signatures::UNSIGNED;
 use super::wire::{self, AppendReply, MESSAGE_LIMIT, SNAPSHOT_CHUNK, SnapshotHead};
-use super::{ChunkedUpload, Lane, Peers, Signatures, Transport};
+use super::{ChunkedUpload, Lane, Peers, Signatures, SpareVoter, Transport, stand_in};
 use crate::blocking::blocking;
 use crate::clock::boot_now;
 use crate::rollback::RollbackCheck;
@@ -41,6 +41,7 @@ pub(crate) struct Network {
     pub(crate) peers: Arc<Peers>,
     pub(crate) signatures: Arc<Signatures>,
     pub(crate) rollbacks: Arc<RollbackCheck>,
+    pub(crate) spare: SpareVoter,
     /// The minimum timeout of an append. openraft's own timeout is one heartbeat, too short for a
     /// peer with a slow disk. A retry would resend the entries while the peer is still writing
     /// them.
@@ -83,6 +84,9 @@ pub(crate) struct Client {
 
 impl Client {
     fn transport(&self, lane: Lane) -> Result<Transport, RpcError> {
+        if self.target.is_spare() {
+            return Err(stand_in::silent());
+        }
         let transport = self.network.peers.channel(self.target, &self.address, lane);
         transport.map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
     }
@@ -279,6 +283,11 @@ impl RaftNetworkV2<TypeConfig> for Client {
             Lane::Log => option.hard_ttl().max(self.network.append_limit),
             Lane::Urgent | Lane::Snapshot | Lane::Lease => option.hard_ttl(),
         };
+        if self.target.is_spare() {
+            let last = rpc.last_log_id();
+            self.network.spare.store_within(limit, self.target, rpc.vote, last).await?;
+            return Ok(Ok(last));
+        }
         let asked = rpc.entries.len();
         self.drop_known(&mut rpc, limit).await?;
         if asked > 0 && rpc.entries.is_empty() {
@@ -303,6 +312,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let (term, message) = (rpc.vote.leader_id.term, self.vote_request(&rpc).await?);
+        if self.target.is_spare() {
+            return self.network.spare.vote(self.target, &rpc);
+        }
         let send = |mut peer: Service, message| async move { peer.vote(message).await };
         self.exchange((RPCTypes::Vote, term), option.hard_ttl(), message, send).await
     }
@@ -313,6 +325,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
         let (term, message) = (rpc.vote.leader_id.term, self.vote_request(&rpc).await?);
+        if self.target.is_spare() {
+            return self.network.spare.vote(self.target, &rpc);
+        }
         let send = |mut peer: Service, message| async move { peer.pre_vote(message).await };
         self.exchange((RPCTypes::Vote, term), option.hard_ttl(), message, send).await
     }
@@ -335,6 +350,14 @@ impl RaftNetworkV2<TypeConfig> for Client {
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let mut bytes = snapshot.snapshot;
+        if self.target.is_spare() {
+            drop(bytes);
+            let stored = self.network.spare.store(self.target, vote, snapshot.meta.last_log_id);
+            return tokio::select! {
+                closed = cancel => Err(closed.into()),
+                stored = stored => Ok(stored.map(|()| SnapshotResponse::new(vote))?),
+            };
+        }
         if self.network.signatures.are_needed_by(self.target) {
             let signatures = Arc::clone(&self.network.signatures);
             let signed = blocking(move || Ok(signatures.sign_snapshot(&bytes).unwrap_or(bytes)));

@@ -266,7 +266,8 @@ impl RaftRpc for RaftHandler {
         reply.get_mut().committed = self.rollbacks.committed_first_hand();
         let members = raft.server_metrics().borrow_watched().membership_config.clone();
         let voters = members.membership().get_joint_config().last();
-        reply.get_mut().voters.extend(voters.into_iter().flatten());
+        let machines = voters.into_iter().flatten().filter(|id| !NodeId(**id).is_spare());
+        reply.get_mut().voters.extend(machines);
         Ok(reply)
     }
 

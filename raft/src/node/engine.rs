@@ -3,6 +3,7 @@
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 
+use leasehold_model::NodeId;
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 use openraft::type_config::alias::VoteOf;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -17,7 +18,7 @@ use crate::TypeConfig;
 use crate::ack::Acks;
 use crate::confirm::Confirmer;
 use crate::histories::Histories;
-use crate::network::{Channels, LogRequest, Network, Peers, Signatures, serve_log};
+use crate::network::{Channels, LogRequest, Network, Peers, Signatures, SpareVoter, serve_log};
 use crate::rollback::RollbackCheck;
 use crate::store::{LogStore, StateMachine};
 
@@ -49,6 +50,7 @@ pub(super) struct EngineContext {
     pub(super) rollbacks: Arc<RollbackCheck>,
     pub(super) histories: Arc<Histories>,
     pub(super) last_round: LastRound,
+    pub(super) won_spare: watch::Receiver<Option<NodeId>>,
 }
 
 impl Engine {
@@ -87,17 +89,20 @@ impl EngineContext {
             self.settings.subscribe(),
             Arc::clone(&self.histories),
         );
+        let spare = SpareVoter { won: self.won_spare.clone(), synced: Arc::default() };
         let network = Network {
             me: settings.node,
             peers: Arc::clone(&peers),
             signatures: Arc::clone(&self.signatures),
             rollbacks: Arc::clone(&self.rollbacks),
+            spare: spare.clone(),
             append_limit: settings.store_limit(),
         };
         let (machine, returned) = LentStateMachine::new(machine);
         let raft = Raft::new(settings.node.0, config, network, self.log.clone(), machine)
             .await
             .map_err(|error| StartError::Start(error.to_string()))?;
+        spare.synced.get_or_init(|| raft.watch_log_progress());
 
         let watch_leadership = election::watch(&raft, settings.node, self.leadership.clone());
         let (stalled, watch_progress) = progress::watch(&raft, &settings);

@@ -149,7 +149,7 @@ impl RaftNode {
         let mut asking = JoinSet::new();
         for (id, peer) in metrics.membership_config.membership().nodes() {
             let (peers, me, node) = (Arc::clone(&engine.peers), self.node(), NodeId(*id));
-            if node != me {
+            if node != me && !node.is_spare() {
                 let address = peer.address.clone();
                 asking.spawn(async move {
                     (node, query_leader(&peers, me, node, &address, limit).await)

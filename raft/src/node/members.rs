@@ -1,17 +1,18 @@
-//! Raft's voters and learners. Only the leader changes them, one voter at a time.
+//! Raft's voters and learners. Only the leader changes them, one step at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use leasehold_model::NodeId;
-use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::error::{ClientWriteError, RaftError};
 use openraft::raft::{ClientWriteResponse, Precondition};
+use openraft::{ChangeMembers, EntryPayload, Membership};
 
 use super::propose::WriteError;
 use super::{Leadership, RaftNode};
 use crate::TypeConfig;
+use crate::lease::spare_among;
 use crate::state::State;
 use crate::types::{Peer, voter_sets};
 
@@ -29,7 +30,8 @@ const MAX_LAG: u64 = 100;
 pub struct Members {
     pub voters: BTreeMap<NodeId, Peer>,
     pub learners: BTreeMap<NodeId, Peer>,
-    /// A quorum is a majority of each of these sets: two during a change, otherwise one.
+    /// A quorum is a majority of each of these sets: two during a change, otherwise one. Only they
+    /// can have a spare vote.
     pub voter_sets: Vec<BTreeSet<NodeId>>,
 }
 
@@ -61,6 +63,7 @@ impl RaftNode {
         let (voters, learners) = membership
             .nodes()
             .map(|(id, peer)| (NodeId(*id), peer.clone()))
+            .filter(|(id, _)| !id.is_spare())
             .partition(|(id, _)| voting.contains(&id.0));
         Members { voters, learners, voter_sets: voter_sets(membership) }
     }
@@ -124,6 +127,7 @@ impl RaftNode {
 
     /// Finishes a change that was interrupted between its two steps.
     pub async fn finish_membership_change(&self) -> Result<(), MembershipError> {
+        self.has_no_spare()?;
         let nobody = ChangeMembers::AddVoterIds(BTreeSet::new());
         self.await_change(self.engine().raft.change_membership(nobody, true)).await
     }
@@ -137,11 +141,48 @@ impl RaftNode {
             && state.rules_are_settled(self.liveness().borrow().cleared)
     }
 
+    /// Replaces the voter sets `from` in a single entry, so a joint set stays until the next call. A
+    /// member that loses its vote becomes a learner.
+    pub async fn replace_voters(
+        &self,
+        from: &[BTreeSet<NodeId>],
+        to: &[BTreeSet<NodeId>],
+    ) -> Result<(), MembershipError> {
+        let unchanged = self.settled_voters()?;
+        let Members { voters, learners, voter_sets } = self.members();
+        if voter_sets != from {
+            return Err(MembershipError::Refused("the voters have changed meanwhile".to_owned()));
+        }
+        let spare = spare_among(to).map(|spare| (spare, Peer::default()));
+        let nodes = voters.into_iter().chain(learners).chain(spare).map(|(id, peer)| (id.0, peer));
+        let sets = to.iter().map(|set| set.iter().map(|id| id.0).collect()).collect();
+        let next = Membership::new(sets, BTreeMap::from_iter(nodes))
+            .map_err(|error| MembershipError::Refused(error.to_string()))?;
+        let engine = self.engine();
+        self.await_change(engine.raft.append_membership(next, EntryPayload::Blank, [unchanged]))
+            .await
+    }
+
     async fn change_voters(
         &self,
         change: ChangeMembers<u64, Peer>,
         retain: bool,
     ) -> Result<(), MembershipError> {
+        let unchanged = [self.settled_voters()?];
+        self.has_no_spare()?;
+        self.await_change(self.engine().raft.change_membership_if(change, retain, unchanged)).await
+    }
+
+    /// openraft ends its own joint sets at once, which is too early for the leases of an armed pair.
+    fn has_no_spare(&self) -> Result<(), MembershipError> {
+        match spare_among(&self.members().voter_sets) {
+            Some(_) => Err(MembershipError::Refused("the spare vote must leave first".to_owned())),
+            None => Ok(()),
+        }
+    }
+
+    /// If this node may change the voters now: the condition that they are still the same.
+    fn settled_voters(&self) -> Result<Precondition<TypeConfig>, MembershipError> {
         let Leadership { leader, is_leader, .. } = *self.inner.leadership.borrow();
         if !is_leader {
             return Err(MembershipError::NotLeader { leader });
@@ -154,8 +195,7 @@ impl RaftNode {
             let why = "leases from before the last change may still be open";
             return Err(MembershipError::Refused(why.to_owned()));
         }
-        let unchanged = [Precondition::LastMembershipLogId { last_membership_log_id }];
-        self.await_change(self.engine().raft.change_membership_if(change, retain, unchanged)).await
+        Ok(Precondition::LastMembershipLogId { last_membership_log_id })
     }
 
     fn not_the_leader(&self, node: NodeId) -> Result<(), MembershipError> {

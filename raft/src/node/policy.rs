@@ -37,6 +37,7 @@ pub(super) async fn run(inner: Weak<Inner>) -> Option<()> {
         let (mut standings, mut reasons) = (standings.subscribe(), reasons.subscribe());
         let (mut leadership, mut liveness) = (node.leadership(), node.liveness());
         let mut stalled = node.engine().stalled.clone();
+        let mut won_spare = node.won_spare();
         leadership.mark_unchanged();
         stalled.mark_unchanged();
         let timeout = node.poll_policy().await;
@@ -49,6 +50,7 @@ pub(super) async fn run(inner: Weak<Inner>) -> Option<()> {
             Ok(()) = standings.changed() => {}
             Ok(()) = stalled.changed() => {}
             Ok(()) = reasons.changed() => {}
+            Ok(()) = won_spare.changed() => {}
             _ = tokio::time::timeout(timeout.unwrap_or(Duration::MAX), pause) => {}
         }
     }
@@ -214,6 +216,7 @@ impl RaftNode {
             is_led: leadership.is_leader || (leadership.leader.is_some() && self.is_led()),
             is_log_stalled: is_stalled && self.since_leader_contact().is_some_and(is_recent),
             must_lead_without_vote: self.must_lead_without_vote(),
+            uses_spare_vote: self.uses_spare_vote(),
             is_moving: standings.as_ref().map(|all| all.is_moving),
             voter_sets,
             members: voters.into_keys().chain(learners.into_keys()).map(row).collect(),

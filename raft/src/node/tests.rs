@@ -4,6 +4,7 @@ mod cluster;
 mod leading;
 mod links;
 mod membership;
+mod spare_vote;
 mod speed;
 mod store;
 mod timing;

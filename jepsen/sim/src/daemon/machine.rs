@@ -81,6 +81,7 @@ pub(super) async fn run(
     let inputs = Inputs {
         state,
         leadership,
+        won_spare: raft.won_spare(),
         eligibility,
         orders,
         programmed,

@@ -37,7 +37,10 @@ impl OwnView {
         let running = self.state.members.keys().filter(|node| self.runs(**node, now)).count();
         // The voters behind a quorum run, even if they are all ahead of this member.
         let quorums = self.state.voters.iter().filter(|_| self.has_quorum);
-        quorums.map(|voters| voters.len() / 2 + 1).fold(running, Ord::max) as u64
+        let machines = |voters: &BTreeSet<NodeId>| {
+            voters.len() / 2 + 1 - voters.iter().filter(|voter| voter.is_spare()).count()
+        };
+        quorums.map(machines).fold(running, Ord::max) as u64
     }
 
     /// The members whose renewals or promises this member should get, but does not.

@@ -71,7 +71,8 @@ impl Leader {
 
     /// Until when the leader waits for reports before it decides anything. A new leader may find
     /// leases over at once, and would grant them to whichever director reports first. A leader that
-    /// was cut off would revoke the leases of members that could not report to it.
+    /// was cut off would revoke the leases of members that could not report to it. The winner of a
+    /// spare vote was cut off, but only from a peer that it outvotes.
     pub(super) fn awaits_reports(&self, now: BootNanos) -> Option<BootNanos> {
         let is_awaited =
             |node: &NodeId| self.reports.get(*node).is_none() && !self.failures.has_failed(*node);
@@ -81,7 +82,9 @@ impl Leader {
             .keys()
             .any(is_awaited)
             .then(|| self.elected.after(self.timing.heartbeat));
-        let until = first.unwrap_or_default().max(self.unacknowledged_at.after(self.timing.ttl));
+        let was_cut_off = (!self.failures.liveness.uses_spare_vote)
+            .then(|| self.unacknowledged_at.after(self.timing.ttl));
+        let until = first.max(was_cut_off).unwrap_or_default();
         (now < until && !self.confirms_renewals()).then_some(until)
     }
 

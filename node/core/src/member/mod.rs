@@ -138,6 +138,8 @@ pub struct Member {
     settings: Settings,
     holder: Holder,
     protocol: Protocol,
+    /// A daemon that starts alone wins the spare vote before it can renew.
+    won_spare: Option<NodeId>,
     /// The deadline and the log index with which the leases were last extended.
     extended: Option<(BootNanos, u64)>,
     contested: Contested,
@@ -180,6 +182,7 @@ impl Member {
         Self {
             holder: Holder::new(settings.timing.for_control()),
             protocol: Protocol::first(settings.timing.for_control()),
+            won_spare: None,
             extended: None,
             contested: Contested::default(),
             delivery: Delivery::default(),

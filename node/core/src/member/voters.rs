@@ -30,6 +30,12 @@ impl Member {
         }
     }
 
+    /// Records the latest spare vote for which the arbiter has named this director.
+    pub fn handle_win(&mut self, spare: Option<NodeId>, now: BootNanos) {
+        self.won_spare = spare;
+        self.handle_timeout(now);
+    }
+
     /// Keeps these claims closed, beside those that the log leaves to [another history](crate::forks).
     pub fn handle_fork(&mut self, closed: Arc<Claims>, now: BootNanos) {
         self.contested.heard = closed;
@@ -72,6 +78,9 @@ impl Member {
         // With no lease left to keep, further promises would only delay the next holder.
         let is_silent = cannot_release && surrendered().all(|is_surrendered| is_surrendered);
         let Some(renewals) = self.protocol.renewals_mut() else { return };
+        if let Some(spare) = self.won_spare {
+            renewals.handle_win(spare);
+        }
         if !renewals.has_quorum(now) {
             self.delivery.handle_fault(now);
         }

@@ -8,7 +8,8 @@
 //! agrees if its promises don't end that. The revocation that follows is waited out like any other.
 //!
 //! A voter draws its conclusions only after it has had a quorum of its own for a whole ttl. Earlier
-//! silence may have been its own fault, as after a partition or a pause (etcd#15247).
+//! silence may have been its own fault, as after a partition or a pause (etcd#15247). The winner of
+//! a spare vote is a quorum by itself, and has waited before its claim, so it judges its peer at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -125,6 +126,15 @@ impl FailureDetector {
         suspects.filter(has_failed).map(|node| (*node, since(*node))).collect()
     }
 
+    /// For the winner of a spare vote: the other members that it suspects.
+    pub(super) fn failed_for_winner(&self, winner: NodeId) -> BTreeMap<NodeId, BootNanos> {
+        let suspects = self.suspects_of.get(&winner).into_iter().flat_map(|(suspects, _)| suspects);
+        suspects
+            .filter(|node| **node != winner)
+            .map(|node| (*node, self.last_good(*node)))
+            .collect()
+    }
+
     /// Whether a member that is not silent has sent a bad renewal since its last good renewal.
     pub(super) fn has_bad_renewal(&self, now: BootNanos) -> bool {
         let mut recent = self.suspects_of.iter().filter(|(node, _)| !self.is_silent(**node, now));
@@ -147,7 +157,7 @@ impl FailureDetector {
         self.last_good.get(&node).max(self.heard_elsewhere.get(&node)).copied()
     }
 
-    fn last_good(&self, node: NodeId) -> BootNanos {
+    pub(super) fn last_good(&self, node: NodeId) -> BootNanos {
         self.last_good.get(&node).copied().unwrap_or(self.started)
     }
 }

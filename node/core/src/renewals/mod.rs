@@ -8,6 +8,7 @@
 mod detector;
 mod links;
 mod paths;
+mod spare_vote;
 #[cfg(test)]
 mod tests;
 
@@ -48,6 +49,8 @@ pub struct Renewals {
     /// How many renewals in a row have got no reply from a quorum.
     unanswered: u32,
     is_urgent: bool,
+    /// Since when this member has renewed with the same voters, and without a pause of its own.
+    renewing_since: BootNanos,
 }
 
 impl Renewals {
@@ -77,6 +80,7 @@ impl Renewals {
             last_sent: Renewal::default(),
             unanswered: 0,
             is_urgent: true,
+            renewing_since: now,
         };
         renewals.handle_applied(state.clone(), now);
         Some(renewals)
@@ -95,6 +99,9 @@ impl Renewals {
             (holder, (epoch, known.map_or(now, |(_, at)| *at)))
         };
         self.latest_grants = self.holdings.latest().map(grant).collect();
+        if self.state.voters != state.voters {
+            self.renewing_since = now;
+        }
         self.state = state;
         self.is_urgent |= before != self.reasons_to_renew();
     }
@@ -177,6 +184,9 @@ impl Renewals {
             return None;
         }
         self.is_urgent = false;
+        if now.since(self.last_sent.id.sent) > self.timing.ttl / 2 {
+            self.renewing_since = now;
+        }
         self.unanswered = if self.is_answered() { 0 } else { self.unanswered.saturating_add(1) };
         self.last_sent.clone_from(&renewal);
         let own = self.handle_renewal(self.node, &renewal, now)?;
@@ -187,14 +197,16 @@ impl Renewals {
     /// When to call [`poll_renewal`](Self::poll_renewal) again.
     #[must_use]
     pub fn poll_timeout(&self, now: BootNanos) -> BootNanos {
-        let timers = [self.voter.poll_timeout(), self.detector.poll_timeout(now)];
+        let misses_peer = self.misses_peer_from().filter(|at| *at > now);
+        let timers = [misses_peer, self.voter.poll_timeout(), self.detector.poll_timeout(now)];
         timers.into_iter().flatten().fold(self.next_renewal(), Ord::min)
     }
 
     /// The other members that get this member's renewals.
     #[must_use]
     pub fn voters(&self) -> BTreeSet<NodeId> {
-        self.state.voters.iter().flatten().copied().filter(|voter| *voter != self.node).collect()
+        let all = self.state.voters.iter().flatten().copied();
+        all.filter(|voter| *voter != self.node && !voter.is_spare()).collect()
     }
 
     /// The newest applied state.
@@ -217,11 +229,23 @@ impl Renewals {
 
     #[must_use]
     pub fn liveness(&self, now: BootNanos) -> Liveness {
-        let failed = self.detector.failed(&self.state.voters, now);
+        let uses_spare_vote = self.uses_spare_vote();
+        let failed = match uses_spare_vote {
+            true => self.detector.failed_for_winner(self.node),
+            false => self.detector.failed(&self.state.voters, now),
+        };
         let silent = failed.keys().copied().filter(|node| self.detector.is_silent(*node, now));
         let (silent, cleared) = (silent.collect(), self.renewer.cleared());
         let has_bad_renewal = self.detector.has_bad_renewal(now);
-        Liveness { has_quorum: self.has_quorum(now), has_bad_renewal, failed, silent, cleared }
+        Liveness {
+            has_quorum: self.has_quorum(now),
+            has_bad_renewal,
+            failed,
+            silent,
+            cleared,
+            misses_peer: self.misses_peer_from().is_some_and(|at| at <= now),
+            uses_spare_vote,
+        }
     }
 
     #[must_use]

@@ -32,6 +32,9 @@ pub use obstacles::{Machine, obstacles};
 pub use real_servers::RealServerSummary;
 pub use service_failures::ServiceFailures;
 
+const ARBITER_CODES: [Code; 2] = [Code::ArbiterFailing, Code::SpareVoteLost];
+const ARBITER_TEST_CODES: [Code; 2] = [Code::ArbiterUnfit, Code::ArbiterUntested];
+
 /// The maximum number of a machine's own addresses in a report.
 pub const OWN_ADDRESSES_MAX: usize = 32;
 
@@ -105,6 +108,10 @@ pub enum Fact {
     ClusterFile(Option<Problem>),
     /// The cluster file is not what runs.
     FileNotApplied(Option<Condition>),
+    /// What the calls for the spare vote show.
+    Arbiter(Option<Condition>),
+    /// Why the arbiter is not approved.
+    ArbiterTest(Option<Condition>),
     /// The secret of the cluster file.
     Secret {
         fingerprint: Option<u64>,
@@ -195,14 +202,14 @@ impl ReportWriter {
             Fact::KeepalivedRunning(why) => self.replace_of_member(Code::KeepalivedRunning, why),
             Fact::DiskFull(why) => self.replace_of_member(Code::DiskFull, why),
             Fact::AddressLost(why) => self.replace_of_member(Code::AddressLost, why),
-            Fact::FileNotApplied(found) => {
-                self.replace(&[Code::FileNotApplied], found.map(|found| (None, found)))
-            }
+            Fact::FileNotApplied(found) => self.replace_found(&[Code::FileNotApplied], found),
+            Fact::Arbiter(found) => self.replace_found(&ARBITER_CODES, found),
+            Fact::ArbiterTest(found) => self.replace_found(&ARBITER_TEST_CODES, found),
             Fact::ClusterFile(why) => self.replace_of_member(Code::ClusterFile, why),
             Fact::Secret { fingerprint, fault } => {
                 let codes = [Code::WitnessSecret, Code::SecretsDiffer];
                 set(&mut report.secret_fingerprint, fingerprint)
-                    .max(self.replace(&codes, fault.map(|fault| (None, fault))))
+                    .max(self.replace_found(&codes, fault))
             }
             Fact::PathsDown(all) => self.replace_subjects(Code::PathDown, all.iter().zip(&all)),
             Fact::Fork(all) => {
@@ -291,7 +298,11 @@ impl ReportWriter {
     }
 
     fn replace_of_member(&mut self, code: Code, why: Option<impl Into<Problem>>) -> Update {
-        self.replace(&[code], why.map(|why| (None, Condition::new(code, why))))
+        self.replace_found(&[code], why.map(|why| Condition::new(code, why)))
+    }
+
+    fn replace_found(&mut self, codes: &[Code], found: Option<Condition>) -> Update {
+        self.replace(codes, found.map(|found| (None, found)))
     }
 
     /// Replaces the conditions that have one of `codes`. A condition that lasts keeps its start.

@@ -234,6 +234,7 @@ impl Daemon {
         let inputs = holding::Inputs {
             state: raft.state(),
             leadership: raft.leadership(),
+            won_spare: raft.won_spare(),
             eligibility: self.eligibility.clone(),
             orders,
             programmed: channels.programmed.reader(),

@@ -98,6 +98,14 @@ codes! {
         "to end the pause, run `leasehold resume`";
     NeedsWitness, "needs_witness", Notice, [],
         "add a witness to the cluster file, or with `leasehold token create --role witness`";
+    ArbiterFailing, "arbiter_failing", Warning, [],
+        "check the arbiter, and run `leasehold doctor` on that director";
+    ArbiterUnfit, "arbiter_unfit", Warning, [],
+        "choose another arbiter; see pair.md in the manual";
+    ArbiterUntested, "arbiter_untested", Notice, [],
+        "wait until the test has ended";
+    SpareVoteLost, "spare_vote_lost", Warning, [],
+        "start or reconnect the other director";
     DynamicQuorum, "dynamic_quorum", Notice, [],
         "to let any majority serve, run `leasehold quorum auto` or `leasehold quorum fixed`";
     ClusterFile, "cluster_file", Warning, [],

@@ -43,6 +43,7 @@ pub enum Reason {
     LeaderFailed,
     WitnessLeads,
     VotersLackEntries,
+    WonSpareVote,
     Stopping,
     LosesVote,
     HasNoVote,
@@ -87,6 +88,8 @@ pub struct Policy {
     last_vote: Option<Vote>,
     failed_elections: u32,
     next_pre_vote: BootNanos,
+    /// The term in which this node last campaigned with the spare vote that it uses.
+    campaigned_with_spare: Option<u64>,
 }
 
 /// The latest transfer. It is under way for as long as this node leads in `term`.
@@ -109,7 +112,10 @@ impl Policy {
     ) -> Option<Decision> {
         match why {
             Reason::Died(node) if peers.leader.is_some_and(|leader| leader != node) => None,
-            Reason::Died(_) | Reason::LeaderFailed | Reason::WitnessLeads => {
+            Reason::Died(_)
+            | Reason::LeaderFailed
+            | Reason::WitnessLeads
+            | Reason::WonSpareVote => {
                 (!peers.leads() && peers.votes(peers.node)).then_some(Decision::Campaign { why })
             }
             Reason::VotersLackEntries => (!peers.leads()).then_some(Decision::Campaign { why }),
@@ -156,6 +162,10 @@ impl Policy {
         if peers.is_led {
             (self.failed_elections, self.next_pre_vote) = (0, now);
         }
+        if peers.uses_spare_vote {
+            return self.lead_with_spare_vote(peers, now);
+        }
+        self.campaigned_with_spare = None;
         if !peers.leads() {
             return self.replace_failed_leader(peers, now);
         }
@@ -221,6 +231,17 @@ impl Policy {
     #[must_use]
     pub fn avoids_leading(&self, now: BootNanos) -> bool {
         now < self.avoids_leading_until
+    }
+
+    /// The winner needs no other member, so it leads until the spare has left the voters.
+    fn lead_with_spare_vote(&mut self, peers: &Peers, now: BootNanos) -> Option<Decision> {
+        // While nobody leads, pre-votes repeat the attempt, and they allow for a slow disk.
+        let has_new_leader = |term| peers.leader.is_some() && peers.term > term;
+        if !self.campaigned_with_spare.is_none_or(has_new_leader) {
+            return None;
+        }
+        self.campaigned_with_spare = Some(peers.term);
+        self.handle_reason(Reason::WonSpareVote, peers, now)
     }
 
     /// The remaining voters take turns in the order of their ids, which avoids a split vote.
@@ -328,6 +349,7 @@ impl fmt::Display for Reason {
             Self::VotersLackEntries => {
                 "the voters were rolled back to snapshots, and this node has the newest log"
             }
+            Self::WonSpareVote => "this node has won the spare vote",
             Self::HasNoVote => "this node has no vote, and a voter has caught up",
             Self::Stopping => "Raft stops on this node",
             Self::LosesVote => "this node gives up its vote",

@@ -20,6 +20,8 @@ pub struct Peers {
     pub is_log_stalled: bool,
     /// See [`Logs::needs_leader_without_vote`](super::Logs::needs_leader_without_vote).
     pub must_lead_without_vote: bool,
+    /// This node has won the spare vote, and is a quorum with it.
+    pub uses_spare_vote: bool,
     /// Whether a lease is moving. `None` if nothing collects the members' reports on this node.
     pub is_moving: Option<bool>,
     /// A quorum is a majority of each of these sets.

@@ -21,6 +21,7 @@ impl TestCluster {
         let standing = Standing { is_connected: true, is_ready: true, leases: 0 };
         let (idle, syncs) = Default::default();
         let peers = Peers {
+            uses_spare_vote: false,
             node: NodeId(1),
             term: 1,
             leader: Some(NodeId(1)),

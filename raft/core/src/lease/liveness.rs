@@ -18,6 +18,10 @@ pub struct Liveness {
     pub silent: BTreeSet<NodeId>,
     /// See [`Renewer::cleared`](super::Renewer::cleared).
     pub cleared: u64,
+    /// A spare is among the voters, and this director has lost its peer.
+    pub misses_peer: bool,
+    /// This director has won the spare vote, and is a quorum with it.
+    pub uses_spare_vote: bool,
 }
 
 impl Liveness {

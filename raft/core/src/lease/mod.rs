@@ -73,7 +73,8 @@
 //!
 //! * *The voters.* A node uses the voters of its applied state. They change by one node at a time,
 //!   so majorities of consecutive sets intersect. Sets that are two changes apart need not, so the
-//!   second change waits until the first is cleared.
+//!   second change waits until the first is cleared. A pair's [spare vote](StandIn) comes and goes
+//!   through a joint set, which counts as a change of its own.
 //! * *A shorter ttl.* Voters keep waiting with the longer ttl. Once the change is cleared, a second
 //!   entry ends that. A longer ttl needs no such care: if H had applied the change and had not
 //!   applied i, then V, which has applied i, knows of the change.
@@ -102,6 +103,7 @@
 //! * All members begin with the same timing.
 //! * Raft's log is safe, and no two daemons run as one member. A restore can break the former; members
 //!   whose [histories differ](crate::state::Lineage) drop each other's messages.
+//! * A pair's arbiter never names two winners for one spare vote.
 //! * A promise can't be forged. It may be lost, delayed or repeated.
 //! * One thread executes the holder's commands in order, and the fence compares absolute times, so
 //!   a delayed write cannot open a lease whose deadline has passed.
@@ -116,6 +118,7 @@ mod liveness;
 mod message;
 mod quorum;
 mod renewer;
+mod spare_vote;
 mod timing;
 pub mod via_leader;
 mod voter;
@@ -128,5 +131,6 @@ pub use liveness::Liveness;
 pub use message::{Clearance, Promise, Renewal, RenewalId};
 pub use quorum::reached_by_quorum;
 pub use renewer::Renewer;
+pub use spare_vote::{StandIn, spare_among};
 pub use timing::{IDLE_INTERVAL, Profile, Timing, UnknownProfile, UnsafeTiming};
 pub use voter::Voter;

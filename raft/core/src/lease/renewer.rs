@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use leasehold_model::{BootNanos, NodeId};
 
-use super::{Clearance, Promise, RenewalId, Timing, reached_by_quorum};
+use super::{Clearance, Promise, RenewalId, StandIn, Timing, reached_by_quorum};
 use crate::state::State;
 
 /// What one run of a daemon has heard from the voters. Every method that takes a `state` needs the
@@ -20,6 +20,7 @@ pub struct Renewer {
     /// Each voter's [`Clearance::waited`].
     waited: BTreeMap<NodeId, u64>,
     cleared: u64,
+    stand_in: Option<StandIn>,
 }
 
 impl Renewer {
@@ -31,7 +32,19 @@ impl Renewer {
             promised: BTreeMap::new(),
             waited: BTreeMap::new(),
             cleared: 0,
+            stand_in: None,
         }
+    }
+
+    /// Counts this node's own promises and waits for the spare too. Call this only once the arbiter has
+    /// named this node.
+    pub fn handle_win(&mut self, stand_in: StandIn) {
+        self.stand_in = Some(stand_in);
+    }
+
+    #[must_use]
+    pub fn stand_in(&self) -> Option<StandIn> {
+        self.stand_in
     }
 
     /// Handles a promise by `voter`.
@@ -51,7 +64,7 @@ impl Renewer {
     pub fn handle_clearance(&mut self, node: NodeId, clearance: Clearance, state: &State) {
         let waited = self.waited.entry(node).or_default();
         *waited = clearance.waited.max(*waited);
-        let by_quorum = reached_by_quorum(&state.voters, |voter| self.waited.get(&voter).copied());
+        let by_quorum = self.by_quorum(state, &self.waited);
         // Beyond the applied index the voters may be others.
         let by_quorum = by_quorum.unwrap_or(0).min(state.applied);
         self.cleared = self.cleared.max(by_quorum).max(clearance.cleared);
@@ -66,7 +79,12 @@ impl Renewer {
     /// The send time of the latest renewal that a quorum has answered.
     #[must_use]
     pub fn renewed_at(&self, state: &State) -> Option<BootNanos> {
-        reached_by_quorum(&state.voters, |voter| self.promised.get(&voter).copied())
+        self.by_quorum(state, &self.promised)
+    }
+
+    fn by_quorum<T: Ord + Copy>(&self, state: &State, values: &BTreeMap<NodeId, T>) -> Option<T> {
+        let speaker = |voter| self.stand_in.map_or(voter, |won| won.speaker_for(voter));
+        reached_by_quorum(&state.voters, |voter| values.get(&speaker(voter)).copied())
     }
 
     /// Until when this node may answer for the leases that it has in `state`. `timing` must be the

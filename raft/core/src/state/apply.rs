@@ -21,6 +21,7 @@ impl State {
         let before = self.event_context(&entry.command);
         let outcome = self.change_unless_lost(index, entry.at_unix_ms, &entry.command);
         self.follow_membership();
+        self.withdraw_spare_of_former_pair();
         self.extend_lineage(entry.at_unix_ms);
         self.add_checkpoint(false);
         self.record_events(entry.at_unix_ms, before, !matches!(outcome, Outcome::Refused(_)));
@@ -93,6 +94,7 @@ impl State {
             Command::Pause(change) => self.change_pause(at, change),
             Command::CommonResults { revision, results } => self.add_results(*revision, results),
             Command::ClientRecords { revision, records } => self.set_records(*revision, records),
+            Command::SpareVote(change) => self.change_spare_vote(*change),
             Command::Alert(alert) => self.record_alert(alert),
             Command::Migration(change) => self.change_migration(at, change),
             Command::Silence(silence) => set(&mut self.silence, silence.clone()),

@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::format::{first, is_first};
 use super::{
     Alert, Cause, ClientRecords, CommonResults, CredentialChange, ForkId, Forks, JournalRecord,
-    MigrationChange, Note, Origin, Part, PauseChange, Retiring, Silence, TimingSource, Winner,
+    MigrationChange, Note, Origin, Part, PauseChange, Retiring, Silence, SpareChange, TimingSource,
+    Winner,
 };
 use crate::lease::Timing;
 
@@ -241,6 +242,8 @@ pub enum Command {
     },
     /// Since format 10.
     Migration(MigrationChange),
+    /// Since format 10.
+    SpareVote(SpareChange),
 }
 
 /// The result of applying an entry.

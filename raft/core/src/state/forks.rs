@@ -179,6 +179,7 @@ impl State {
                     | Command::Forks(_)
                     | Command::CaughtUp { .. }
                     | Command::OwnRealServers { .. }
+                    | Command::SpareVote(_)
                     | Command::Discard
             );
         let loss = || self.known_forks().loss().map(|loss| loss.describe_loss().to_string());

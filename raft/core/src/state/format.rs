@@ -29,7 +29,7 @@ use crate::lease::Timing;
 ///    [`Command::AutoQuorum`], [`Command::CaughtUp`], [`Command::Yield`], a recovered cluster's
 ///    predecessor, transactions, unconfirmed changes, and events about forks;
 /// 10. [`Command::Forks`], [`Command::Overrule`], [`Command::ClientRecords`], checkpoints,
-///     alerts, earlier predecessors, and outages that the new holder records.
+///     alerts, migrations, spare votes, earlier predecessors, and outages that the new holder records.
 pub const FORMAT: u8 = 10;
 
 /// The first format in which a fork closes only what is contested.
@@ -46,6 +46,9 @@ pub const OUTAGES: u8 = 10;
 
 /// The first format with a [`Migration`](super::Migration).
 const MIGRATION: u8 = 10;
+
+/// The first format with a [`SpareVote`](super::SpareVote).
+pub const SPARE_VOTE: u8 = 10;
 
 /// The first format with transactions and unconfirmed changes.
 const SAFE_CHANGES: u8 = 9;
@@ -106,6 +109,7 @@ impl Command {
             Self::Asked { command, .. } if **command == Self::AutoQuorum => LINEAGE,
             Self::Pause(_) | Self::CommonResults { .. } => LINEAGE,
             Self::Asked { command, .. } if let Self::Pause(_) = &**command => LINEAGE,
+            Self::SpareVote(_) => SPARE_VOTE,
             Self::Alert(_) => ALERTS,
             Self::ClientRecords { .. } => CLIENT_RECORDS,
             Self::Record { news } if news.iter().any(JournalRecord::has_precision) => OUTAGES,
@@ -187,6 +191,9 @@ impl State {
     pub fn format(&self) -> u8 {
         if self.forks.is_some() || self.predecessors().nth(1).is_some() {
             return VERDICTS;
+        }
+        if self.spare_vote.is_some() {
+            return SPARE_VOTE;
         }
         if self.migration.is_some() {
             return MIGRATION;

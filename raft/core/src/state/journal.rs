@@ -310,6 +310,7 @@ impl State {
     fn operator_action(&self, command: &Command) -> Option<OperatorAction> {
         let instances = |group: &GroupId| self.instance_names(*group);
         let name = |node: &NodeId| self.name_of(*node);
+        let is_new = || self.members.values().all(|member| member.incarnation == 0);
         Some(match command {
             Command::Pin { group, node } => {
                 OperatorAction::Move { instances: instances(group)?, to: name(node) }
@@ -323,11 +324,7 @@ impl State {
                 OperatorAction::Join { node: name.clone() }
             }
             // The founder's own entry comes before its start, and is no operator's command.
-            Command::DynamicQuorum(_) | Command::AutoQuorum
-                if self.members.values().all(|member| member.incarnation == 0) =>
-            {
-                return None;
-            }
+            Command::DynamicQuorum(_) | Command::AutoQuorum if is_new() => return None,
             Command::DynamicQuorum(dynamic) => OperatorAction::Quorum { dynamic: *dynamic },
             Command::Confirm { revision } => OperatorAction::Confirm { revision: *revision },
             Command::Overrule { fork } => OperatorAction::Overrule { fork: fork.to_string() },
@@ -367,6 +364,7 @@ impl State {
             | Command::Asked { .. }
             | Command::Shortened { .. }
             | Command::Alert(_)
+            | Command::SpareVote(_)
             | Command::ClientRecords { .. }
             | Command::CommonResults { .. }
             | Command::RenewWithVoters

@@ -31,6 +31,7 @@ mod quorum;
 mod recover;
 mod revocations;
 mod shares;
+mod spare_vote;
 mod timing;
 mod unconfirmed;
 mod validate;
@@ -58,7 +59,7 @@ pub use event::{Event, EventKind, JournalRecord, Move, MoveDetails, OperatorActi
 pub use forks::{ForkId, Forks, RECOVER_COMMANDS, Verdict, VerdictKind, Winner};
 pub use format::{
     ALERTS, CHANGES, CLIENT_RECORDS, CREDENTIALS, EVENTS, FIRST, FORMAT, LINEAGE, OUTAGES,
-    VERDICTS, VOTER_RENEWALS,
+    SPARE_VOTE, VERDICTS, VOTER_RENEWALS,
 };
 pub use history::{
     BYTES_KEPT, History, MESSAGE_MAX, Note, Origin, REVISIONS_KEPT, RevisionNotFound, RevisionView,
@@ -77,6 +78,7 @@ pub use quorum::FAULT_TOLERANT;
 pub use recover::RECOVERY_GAP;
 pub use revocations::Revocations;
 pub use shares::Shares;
+pub use spare_vote::{SpareChange, SpareVote};
 pub use timing::{TimingChange, TimingSource};
 pub use unconfirmed::Unconfirmed;
 pub use view::{HeldInstance, RetiringVips};
@@ -167,6 +169,8 @@ pub struct State {
     /// Whether `dynamic_quorum` follows the number of members.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub auto_quorum: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub spare_vote: Option<SpareVote>,
     /// `None` until the first [`Command::CaughtUp`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lineage: Option<Arc<Lineage>>,

@@ -53,6 +53,7 @@ impl State {
             *revocations = Revocations { of_leases, of_rules: self.applied };
         }
         self.voters = vec![[NodeId(1)].into()];
+        self.spare_vote = None;
         self.retiring.clear();
         self.stopped.clear();
         self.spare_addresses.clear();

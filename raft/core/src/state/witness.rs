@@ -54,6 +54,7 @@ impl Command {
             | Self::Retime { .. }
             | Self::DynamicQuorum(_)
             | Self::AutoQuorum
+            | Self::SpareVote(_)
             | Self::Yield { .. }
             | Self::Forks(_)
             | Self::Overrule { .. }

@@ -35,7 +35,7 @@ async fn only_the_leader_changes_members_and_never_takes_itself_out() {
 
 /// Commits enough entries on node 1 for a snapshot to replace the first ones. Returns the last
 /// index.
-async fn outgrow_the_log(cluster: &Cluster) -> u64 {
+pub(super) async fn outgrow_the_log(cluster: &Cluster) -> u64 {
     let mut last = 0;
     for batch in 0..50 {
         let some = (0..100).map(|number| cluster.raft(1).propose(token(batch * 100 + number)));

@@ -1,0 +1,226 @@
+//! The task that feeds events to the [`SpareKeeper`], and makes its calls to the arbiter. The lease loop
+//! only learns of a win, so it never waits for the arbiter.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use leasehold_model::{Condition, NodeId};
+use leasehold_node_core::report::Fact;
+use leasehold_node_core::spare_vote::{
+    Action, ArbiterStatus, Record, SpareKeeper, View, can_serve,
+};
+use leasehold_node_core::timers::{ARBITER_CALL_WITHIN, CLAIM_WITHIN};
+use leasehold_raft::clock::boot_now;
+use leasehold_raft::node::RaftNode;
+use leasehold_raft::state::{Command, SpareChange, State};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::ReportSender;
+use crate::membership::is_ready_to_vote;
+
+/// A call to the arbiter. The caller drops it when its time is over, and it may take effect even so.
+/// The error is one line for the operator, without credentials.
+pub type Call<'a, T> = BoxFuture<'a, Result<T, String>>;
+
+/// A passive store that names at most one winner for each record.
+pub trait Arbiter: Send + Sync {
+    /// Creates an open record. The request must never be repeated, since it could reopen a won record.
+    fn open(&self, spare: NodeId) -> Call<'_, ()>;
+
+    /// Makes `node` the winner in one atomic step, if the record exists and is open. Returns the record
+    /// as it is then. A winner must be durable before any call returns it.
+    fn claim(&self, spare: NodeId, node: NodeId) -> Call<'_, Record>;
+
+    fn read(&self, spare: NodeId) -> Call<'_, Record>;
+
+    fn delete(&self, spare: NodeId) -> Call<'_, ()>;
+}
+
+/// This director's arbiter. Another `Arc` means another store.
+#[derive(Clone)]
+pub struct ChosenArbiter {
+    pub arbiter: Arc<dyn Arbiter>,
+    /// It has passed its test, so the pair may arm with it.
+    pub is_approved: bool,
+}
+
+enum Event {
+    Opened(Result<(), String>),
+    Read(NodeId, Result<Record, String>),
+    Claimed(NodeId, Result<Record, String>),
+    Done,
+}
+
+/// Runs on each director until Raft stops. Without an arbiter and a spare, it has no timer.
+pub async fn run(
+    raft: RaftNode,
+    mut chosen: watch::Receiver<Option<ChosenArbiter>>,
+    report: ReportSender,
+) -> Option<()> {
+    let (mut state, mut liveness, mut deaths) = (raft.state(), raft.liveness(), raft.deaths());
+    let (keeper, calls, counted_on, condition) = Default::default();
+    let mut task = Task { raft, report, keeper, calls, counted_on, condition };
+    loop {
+        let (newest, arbiter) =
+            (state.borrow_and_update().clone(), chosen.borrow_and_update().clone());
+        let is_active = task.poll(&newest, arbiter);
+        drop(newest);
+        let now = boot_now();
+        let timeout = task.keeper.poll_timeout(now).map_or(Duration::MAX, |due| due.since(now));
+        let pause = task.raft.pause(task.raft.timing().renew_interval);
+        tokio::select! {
+            biased;
+            Some(Ok(event)) = task.calls.join_next() => task.handle(event),
+            Ok(()) = deaths.changed() => task.keeper.handle_death(boot_now()),
+            Ok(()) = liveness.changed() => {}
+            Ok(()) = chosen.changed() => {}
+            changed = state.changed() => changed.ok()?,
+            _ = tokio::time::timeout(timeout, pause), if is_active => {}
+        }
+    }
+}
+
+struct Task {
+    raft: RaftNode,
+    report: ReportSender,
+    keeper: SpareKeeper,
+    calls: JoinSet<Event>,
+    /// The spare that this director has confirmed, and its arbiter. A new setting does not replace that
+    /// arbiter until the spare has left.
+    counted_on: Option<(NodeId, Arc<dyn Arbiter>)>,
+    condition: Option<Condition>,
+}
+
+impl Task {
+    fn handle(&mut self, event: Event) {
+        match event {
+            Event::Opened(result) => self.keeper.handle_opened(result, boot_now()),
+            Event::Read(spare, answer) => self.keeper.handle_read(spare, answer, boot_now()),
+            Event::Claimed(spare, answer) => self.keeper.handle_claimed(spare, answer),
+            Event::Done => {}
+        }
+    }
+
+    /// Returns whether there is an arbiter or a spare.
+    fn poll(&mut self, state: &State, chosen: Option<ChosenArbiter>) -> bool {
+        if chosen.is_none() && state.spare_vote.is_none() && self.condition.is_none() {
+            return false;
+        }
+        let (raft, node) = (&self.raft, self.raft.node());
+        let (voter_sets, liveness) = (raft.members().voter_sets, raft.liveness().borrow().clone());
+        let is_ready = |peer: &NodeId| {
+            *peer == node
+                || (!liveness.failed.contains_key(peer) && is_ready_to_vote(raft, state, *peer))
+        };
+        let is_leaving = self.report.borrow().stopping || *raft.removed().borrow();
+        let can_serve = can_serve(state, node, &self.report.borrow());
+        let mut view = View {
+            node,
+            state,
+            voter_sets: &voter_sets,
+            arbiter: ArbiterStatus::Absent,
+            misses_peer: liveness.misses_peer,
+            can_commit: raft.can_commit(),
+            is_peer_ready: state.armable_pair().is_some_and(|pair| pair.iter().all(is_ready)),
+            can_serve,
+            may_lead: !is_leaving && raft.status().last_log >= Some(raft.known_committed()),
+            ttl: raft.timing().ttl,
+            reply_limit: raft.reply_limit(),
+        };
+        let arbiter = self.arbiter_for(&view, chosen.as_ref());
+        view.arbiter = match (&arbiter, chosen) {
+            (Some(used), Some(chosen))
+                if chosen.is_approved && Arc::ptr_eq(used, &chosen.arbiter) =>
+            {
+                ArbiterStatus::Approved
+            }
+            (Some(_), _) => ArbiterStatus::Unapproved,
+            (None, _) => ArbiterStatus::Absent,
+        };
+        for action in self.keeper.poll(&view, boot_now()) {
+            self.calls.spawn(execute(self.raft.clone(), arbiter.clone(), action));
+        }
+        self.publish(self.keeper.condition(&view));
+        arbiter.is_some() || view.spare().is_some()
+    }
+
+    fn arbiter_for(
+        &mut self,
+        view: &View<'_>,
+        chosen: Option<&ChosenArbiter>,
+    ) -> Option<Arc<dyn Arbiter>> {
+        let earlier = self.counted_on.take().filter(|(spare, _)| Some(*spare) == view.spare());
+        let arbiter =
+            earlier.map(|(_, arbiter)| arbiter).or(chosen.map(|chosen| chosen.arbiter.clone()));
+        let confirmed =
+            view.state.spare_vote.as_ref().filter(|spare| spare.confirmed_by.contains(&view.node));
+        self.counted_on = confirmed.map(|spare| spare.id).zip(arbiter.clone());
+        arbiter
+    }
+
+    fn publish(&mut self, condition: Option<Condition>) {
+        if self.condition != condition {
+            condition.iter().for_each(|condition| tracing::warn!("{}", condition.text()));
+            self.condition.clone_from(&condition);
+            self.report.send(Fact::Arbiter(condition));
+        }
+    }
+}
+
+async fn execute(raft: RaftNode, arbiter: Option<Arc<dyn Arbiter>>, action: Action) -> Event {
+    match (action, arbiter) {
+        (Action::Open { previous }, Some(arbiter)) => {
+            Event::Opened(open(&raft, &*arbiter, previous).await)
+        }
+        (Action::Read(spare), Some(arbiter)) => {
+            Event::Read(spare, within(ARBITER_CALL_WITHIN, arbiter.read(spare)).await)
+        }
+        (Action::Claim(spare), Some(arbiter)) => {
+            tracing::debug!("claiming the spare vote");
+            Event::Claimed(spare, within(CLAIM_WITHIN, arbiter.claim(spare, raft.node())).await)
+        }
+        (Action::Use(spare), _) => {
+            tracing::warn!("the other director is lost, and this director has won the spare vote");
+            raft.record_win(spare).await;
+            Event::Done
+        }
+        (Action::Propose(change), _) => {
+            propose(&raft, change).await;
+            Event::Done
+        }
+        (Action::Open { .. } | Action::Read(_) | Action::Claim(_), None) => Event::Done,
+    }
+}
+
+/// Each attempt takes a new name, since a call that has timed out may still arrive.
+async fn open(
+    raft: &RaftNode,
+    arbiter: &dyn Arbiter,
+    previous: Option<NodeId>,
+) -> Result<(), String> {
+    let spare = NodeId::spare(rand::random());
+    within(ARBITER_CALL_WITHIN, arbiter.open(spare)).await?;
+    propose(raft, SpareChange::Offer { spare, by: raft.node() }).await;
+    // A director that is restored from a backup could otherwise use the old record.
+    if let Some(previous) = previous
+        && let Err(error) = within(ARBITER_CALL_WITHIN, arbiter.delete(previous)).await
+    {
+        tracing::info!(%error, "could not delete the record of the last spare vote");
+    }
+    Ok(())
+}
+
+async fn propose(raft: &RaftNode, change: SpareChange) {
+    if let Err(error) = raft.propose(Command::SpareVote(change)).await {
+        tracing::debug!(%error, ?change, "could not log a change of the spare vote");
+    }
+}
+
+/// # Errors
+/// If `call` fails, or takes longer than `limit`.
+pub async fn within<T>(limit: Duration, call: Call<'_, T>) -> Result<T, String> {
+    let late = |_| format!("no answer within {} s", limit.as_secs());
+    tokio::time::timeout(limit, call).await.map_err(late)?
+}
