@@ -259,4 +259,28 @@ mod tests {
         let text = format!("given up after {} s", s(GIVE_UP_VOTE_WITHIN));
         assert!(include_str!("../../../docs/quorum.md").contains(&text), "{text}");
     }
+
+    #[test]
+    fn the_specification_has_the_times_of_the_spare_vote() {
+        let page = include_str!("../../../docs/contributors/SPECIFICATION.md");
+        let s = |span: Duration| span.as_secs();
+        for text in [
+            format!("in contact for {} s", s(ARM_AFTER.first)),
+            format!(
+                "up to {} s, and is reset {} s",
+                s(ARM_AFTER.longest),
+                s(ARMINGS_FORGOTTEN_AFTER)
+            ),
+            format!("unable to commit for {} s", s(CLAIM_WITHOUT_COMMITS_AFTER)),
+            format!("waits {CLAIM_DELAY_TTLS} ttls more"),
+            format!("A claim may take {} s", s(CLAIM_WITHIN)),
+            format!("repeated at least every {} s", s(CLAIM_RETRY.longest)),
+            format!("{WINNER_GRANTS_WITHIN_TTLS} ttls after its win"),
+            format!("reads the record every {} s", s(ARBITER_READ_INTERVAL)),
+            format!("A read may take {} s", s(ARBITER_CALL_WITHIN)),
+            format!("failed read is repeated after {} s", s(ARBITER_RETRY_AFTER)),
+        ] {
+            assert!(page.contains(&text), "the specification lacks {text:?}");
+        }
+    }
 }
