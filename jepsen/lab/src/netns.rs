@@ -132,6 +132,11 @@ impl Host {
         on_new_thread(|| Files::of(self.namespace()).move_this_thread().map(|()| work()))
     }
 
+    /// The processes that run in this host.
+    pub(crate) fn processes(&self) -> Vec<Pid> {
+        processes_in(&self.path())
+    }
+
     /// Moves the calling thread permanently into this host's namespace.
     pub(crate) fn move_this_thread(&self) -> Result<()> {
         let path = self.path();
@@ -162,27 +167,25 @@ fn on_new_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 /// Kills the processes in a namespace and removes its name. The kernel then deletes its interfaces.
 pub(crate) fn remove_namespace(name: &str) {
     let path = PathBuf::from(NAMES).join(name);
-    end_leftovers(&path);
+    for pid in processes_in(&path) {
+        let _gone_already = kill(pid, Signal::SIGKILL);
+    }
     Files::of(name).remove();
     // Both calls fail only if another process removed the namespace first.
     let _ = umount2(&path, MntFlags::MNT_DETACH);
     let _ = std::fs::remove_file(&path);
 }
 
-/// Kills the processes left in the namespace, such as the children of a killed daemon.
-fn end_leftovers(path: &Path) {
+/// The processes in the namespace at `path`, except this process.
+fn processes_in(path: &Path) -> Vec<Pid> {
     let identity = |path: &Path| std::fs::metadata(path).map(|file| (file.dev(), file.ino())).ok();
-    let Some(namespace) = identity(path) else { return };
-    let Ok(processes) = std::fs::read_dir("/proc") else { return };
-    let own = i32::try_from(std::process::id()).ok();
-    for process in processes.flatten() {
-        let pid = process.file_name().to_str().and_then(|name| name.parse().ok());
-        let Some(pid) = pid.filter(|pid| Some(*pid) != own) else { continue };
-        if identity(&process.path().join("ns/net")) == Some(namespace) {
-            // The process may have exited in the meantime.
-            let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
-        }
-    }
+    let Some(namespace) = identity(path) else { return Vec::new() };
+    let inside = |process: std::fs::DirEntry| {
+        let pid = Pid::from_raw(process.file_name().to_str()?.parse().ok()?);
+        (pid != Pid::this() && identity(&process.path().join("ns/net"))? == namespace)
+            .then_some(pid)
+    };
+    std::fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(inside).collect()
 }
 
 /// Runs a program, waits for it to exit, and returns its stdout.

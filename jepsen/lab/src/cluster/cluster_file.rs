@@ -12,8 +12,9 @@ const FILE: &str = "/etc/leasehold/cluster.toml";
 const SECRET: &str = "/etc/leasehold/secret";
 
 impl Cluster {
-    /// Starts the daemons on all hosts, which must be empty, and waits until each is a member.
-    pub(super) fn form_from_file(&mut self, profile: &str) -> Result<()> {
+    /// Starts the daemons on all hosts, which must be empty, and waits until each is a member. The file
+    /// ends with `more`.
+    pub(super) fn form_from_file(&mut self, profile: &str, more: &str) -> Result<()> {
         let mut text = format!("[cluster]\nprofile = \"{profile}\"\n");
         for same_role in self.nodes.chunk_by(|node, next| node.is_witness == next.is_witness) {
             let section = if same_role[0].is_witness { "witnesses" } else { "directors" };
@@ -22,6 +23,7 @@ impl Cluster {
                 text += &format!("{} = \"{}\"\n", node.name, node.address()?);
             }
         }
+        text += more;
         self.nodes.iter().try_for_each(|node| install(node, FILE, &text))?;
         self.cli(0, &["secret", "create"])?;
         for node in &self.nodes[1..] {

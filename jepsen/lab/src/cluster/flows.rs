@@ -18,8 +18,16 @@ pub const FLOWS_VIPS: [IpAddr; 2] = [
 impl Cluster {
     /// Starts a cluster with an IPv4 and an IPv6 VIP, and opens every kind of flow to the holder.
     pub fn with_flows(plan: &Plan) -> Result<Cluster> {
+        Cluster::with_flows_on(plan, Cluster::start)
+    }
+
+    /// Like [`with_flows`](Self::with_flows), on the cluster that `start` forms.
+    pub fn with_flows_on(
+        plan: &Plan,
+        start: impl FnOnce(&Plan) -> Result<Cluster>,
+    ) -> Result<Cluster> {
         let plan = Plan { subnet6: Some("fd77::/64"), logs_grants: true, ..plan.clone() };
-        let mut cluster = Cluster::start(&plan)?;
+        let mut cluster = start(&plan)?;
         cluster.keep_flows(plan.directors, &FLOWS_VIPS)?;
         let [v4, v6] = FLOWS_VIPS;
         let document = format!(

@@ -1,5 +1,6 @@
 //! A Leasehold cluster with one host per member, controlled only through the CLI.
 
+mod armed;
 mod cluster_file;
 mod fault;
 mod flows;
@@ -24,6 +25,7 @@ use serde_json::Value;
 use crate::capture::Capture;
 use crate::disk::{Disk, Make};
 use crate::flows::Flows;
+use crate::peers::arbiter::Arbiter;
 use crate::wall_clock::WallClock;
 use crate::{Host, LabError, Lan, PinDir, Port, Process, Program, Result, Scratch};
 
@@ -155,18 +157,18 @@ pub struct Cluster {
     nodes: Vec<Node>,
     /// Set if the nodes run keepalived instead of the product.
     pair: Option<Pair>,
+    arbiter: Option<Arbiter>,
     pub client: Host,
     pub lan: Lan,
 }
 
 impl Cluster {
-    /// Initialises a cluster, joins the other members, and waits until all of them are voters.
-    pub fn start(plan: &Plan) -> Result<Cluster> {
+    fn without_members(plan: &Plan) -> Result<Cluster> {
         let directory = Scratch::new()?;
         let lan = Lan::new("service", plan.subnet, plan.subnet6)?;
         let client = Host::new("client")?;
         lan.attach(&client, "eth0", 50)?;
-        let mut cluster = Cluster {
+        Ok(Cluster {
             binary: plan.binary.clone(),
             directory,
             interface: plan.interface,
@@ -181,9 +183,15 @@ impl Cluster {
             flows: None,
             nodes: Vec::new(),
             pair: None,
+            arbiter: None,
             client,
             lan,
-        };
+        })
+    }
+
+    /// Initialises a cluster, joins the other members, and waits until all of them are voters.
+    pub fn start(plan: &Plan) -> Result<Cluster> {
+        let mut cluster = Cluster::without_members(plan)?;
         let directors = (1..=plan.directors).map(|nth| (format!("ds{nth}"), "director"));
         for (name, role) in directors.chain(plan.witness.then(|| ("w1".to_owned(), "witness"))) {
             if plan.cluster_file {
@@ -193,7 +201,7 @@ impl Cluster {
             }
         }
         if plan.cluster_file {
-            cluster.form_from_file(plan.profile)?;
+            cluster.form_from_file(plan.profile, "")?;
         }
         cluster.wait_for_voters()?;
         Ok(cluster)
@@ -284,6 +292,7 @@ impl Cluster {
 
     /// Starts a member's daemon with these arguments, without waiting for it.
     pub fn launch(&mut self, index: usize, arguments: &[&str]) -> Result<()> {
+        self.end_ssh_clients(index);
         let node = &mut self.nodes[index];
         node.starts += 1;
         let program = Program::new(&node.name, node.binary.as_ref().unwrap_or(&self.binary));

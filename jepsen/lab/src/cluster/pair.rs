@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use super::{Cluster, Node};
-use crate::{Host, LabError, Lan, Program, Result, Scratch};
+use super::{Cluster, Node, Plan};
+use crate::{Host, LabError, Program, Result};
 
 const KEEPALIVED: &str = "/usr/sbin/keepalived";
 
@@ -77,27 +77,8 @@ impl Cluster {
                 install: "apt-get install keepalived".to_owned(),
             });
         }
-        let lan = Lan::new("service", "192.168.1.0/24", None)?;
-        let client = Host::new("client")?;
-        lan.attach(&client, "eth0", 50)?;
-        let mut cluster = Cluster {
-            binary: KEEPALIVED.into(),
-            directory: Scratch::new()?,
-            interface: "eth0",
-            run: Vec::new(),
-            env: &[],
-            logs: pair.logs.clone(),
-            disk: None,
-            wall_clocks: false,
-            own_pins: false,
-            spare_port: None,
-            outputs: None,
-            flows: None,
-            nodes: Vec::new(),
-            pair: None,
-            client,
-            lan,
-        };
+        let plan = Plan { logs: pair.logs.clone(), ..Plan::new(KEEPALIVED.into()) };
+        let mut cluster = Cluster::without_members(&plan)?;
         for (index, nth) in [(0, 1), (1, 2)] {
             let name = format!("ka{nth}");
             let host = Host::new(&name)?;

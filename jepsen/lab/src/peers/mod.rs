@@ -1,5 +1,6 @@
 //! Servers for the lab's hosts: real servers, and the programs that Leasehold is compared with.
 
+pub mod arbiter;
 #[cfg(feature = "full")]
 pub mod etcd;
 #[cfg(feature = "full")]
