@@ -35,6 +35,9 @@ pub struct Args {
     /// Add a witness to the directors.
     #[arg(long, requires = "directors", conflicts_with = "placement")]
     witness: bool,
+    /// Simulate a pair with an arbiter, which is at times slow, late, away or wiped.
+    #[arg(long, conflicts_with_all = ["directors", "placement", "cloud"])]
+    arbiter: bool,
     /// Set the quorum, instead of keeping the default.
     #[arg(long, value_parser = ["dynamic"], conflicts_with = "placement")]
     quorum: Option<String>,
@@ -51,7 +54,7 @@ pub struct Args {
     #[arg(long, conflicts_with_all = ["placement", "members", "quorum"])]
     cloud: bool,
     /// Repeat this act of the operator, instead of drawing from all.
-    #[arg(long, requires = "members")]
+    #[arg(long, requires = "members", requires_if("third-member", "arbiter"))]
     act: Option<Act>,
     /// Bug to plant on purpose, to test that the simulation detects it.
     #[arg(long)]
@@ -62,25 +65,35 @@ pub struct Args {
     /// Write the trace even if no violation is found.
     #[arg(long)]
     trace: bool,
+    /// Print the daemons' log lines that pass this filter, such as `leasehold=debug`.
+    #[arg(long, value_name = "FILTER", conflicts_with = "seeds")]
+    log: Option<String>,
 }
 
 impl Args {
     fn shape(&self) -> Shape {
-        match self.directors.or(self.placement.then_some(3)) {
-            Some(directors) => Shape { directors: directors.into(), has_witness: self.witness },
+        match self.directors.or(self.placement.then_some(3)).or(self.arbiter.then_some(2)) {
+            Some(directors) => Shape {
+                directors: directors.into(),
+                has_witness: self.witness,
+                has_arbiter: self.arbiter,
+            },
             None => Shape::of_seed(self.seed),
         }
     }
 }
 
-/// The events that a run with `--members` counts in its summary.
-const SHOWN: [&str; 18] = [
+/// The events that a run with `--members` or `--arbiter` counts in its summary.
+const SHOWN: [&str; 24] = [
+    "armed",
     "checks_failed",
     "copied",
     "drilled",
     "forked",
     "joined",
+    "late_write",
     "left_alone",
+    "log_purged",
     "majority_served",
     "majority_without_vote",
     "overruled",
@@ -91,8 +104,11 @@ const SHOWN: [&str; 18] = [
     "rolled_back",
     "shut_down",
     "stopped",
+    "survived",
+    "third_member",
     "vote_lost",
     "wiped",
+    "won",
 ];
 
 const HOUR: f64 = 3.6e12;
@@ -121,6 +137,7 @@ pub fn main(args: &Args) -> ExitCode {
     };
     let begun = Instant::now();
     panics::watch();
+    args.log.iter().for_each(|filter| crate::log::print(filter));
     // Use a new thread, whose hash keys and random state are not initialised yet.
     let outcome = std::thread::spawn(move || run(settings)).join();
     let Ok(outcome) = outcome else {
@@ -157,7 +174,7 @@ fn report(args: &Args, outcome: &Outcome, wall: f64) {
         outcome.longest_heal as f64 / 1e9,
         outcome.hash,
     ));
-    if args.members || args.cloud {
+    if args.members || args.cloud || args.arbiter {
         let is_shown = |what: &str| SHOWN.contains(&what) || what.starts_with("cloud_");
         let tally = outcome.tally().into_iter().filter(|(what, _)| is_shown(what));
         let counts: Vec<_> = tally.map(|(what, times)| format!("{what}: {times}")).collect();
@@ -188,6 +205,8 @@ fn many(args: &Args) -> ExitCode {
         command.arg("--keep").arg(&args.keep);
         command.args(args.placement.then_some("--placement"));
         command.args(args.cloud.then_some("--cloud"));
+        command.args(args.arbiter.then_some("--arbiter"));
+        command.args(args.trace.then_some("--trace"));
         command.args(args.witness.then_some("--witness"));
         command.args(args.quorum.as_ref().map(|quorum| format!("--quorum={quorum}")));
         command.args(option("act", args.act)).args(option("plant", args.plant));

@@ -144,6 +144,7 @@ impl Host {
     /// Sets the thread's simulated clock to this host's time.
     pub(crate) fn activate_clock(&self) {
         let world = self.site.world.lock();
+        crate::log::set_origin(world.now, self.index);
         set_now(world.kernels[self.index].clock.at(world.now));
     }
 
@@ -238,6 +239,20 @@ impl Host {
         services.as_ref()?.report.borrow().conditions.fork().cloned()
     }
 
+    /// What the daemon tells the operator about its arbiter.
+    pub(crate) fn arbiter_condition(&self) -> Option<String> {
+        let services = self.daemon.as_ref()?.services.lock().ok()?;
+        let conditions = services.as_ref()?.report.borrow().conditions.clone();
+        let codes = [Code::ArbiterFailing, Code::SpareVoteLost];
+        let shown = conditions.of(None).iter().find(|shown| codes.contains(&shown.code));
+        shown.map(|shown| format!("host {} shows: {}", self.index, shown.text()))
+    }
+
+    /// The latest voter sets in the log.
+    pub(crate) fn logged_voters(&self) -> Vec<BTreeSet<NodeId>> {
+        self.raft().map_or_else(|| self.last_voters.clone(), |raft| raft.members().voter_sets)
+    }
+
     pub(crate) fn fork_condition(&self) -> Option<Code> {
         Some(self.shown_fork()?.code)
     }
@@ -296,9 +311,7 @@ impl Host {
     /// Kills the daemon immediately, without letting its tasks finish.
     pub(crate) fn kill(&mut self) {
         self.activate_clock();
-        if let Some(raft) = self.raft() {
-            self.last_voters = raft.members().voter_sets;
-        }
+        self.last_voters = self.logged_voters();
         self.daemon = None;
         self.frozen_until = None;
         self.queued_calls.clear();

@@ -1,12 +1,14 @@
 //! A whole cluster in one process. Leasehold's real consensus, store and lease protocol run on a
 //! simulated clock, network, disk and kernel. One seed determines the whole run.
 
+mod arbiter;
 mod clock;
 mod cloud;
 mod command;
 mod daemon;
 mod disk;
 mod host;
+mod log;
 mod nemesis;
 mod network;
 mod panics;

@@ -4,6 +4,8 @@ use leasehold_model::GroupId;
 use leasehold_raft::lease::Profile;
 use leasehold_random::Random;
 
+use crate::arbiter::ArbiterFault;
+
 /// A fault or an operator's action. Hosts are indices. Durations are in milliseconds, except
 /// `late`, which is in microseconds.
 #[derive(Clone, Copy, Debug)]
@@ -104,12 +106,20 @@ pub(crate) enum Fault {
         host: usize,
         votes: bool,
     },
+    /// The calls of `host` to the arbiter have this fault, or those of all hosts.
+    Arbiter {
+        host: Option<usize>,
+        fault: ArbiterFault,
+    },
+    HealArbiter,
+    WipeArbiter,
 }
 
 /// The limits for a run's random faults.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
     pub(crate) hosts: usize,
+    pub(crate) has_arbiter: bool,
     pub(crate) ttl_ms: u64,
     /// The largest clock rate error in parts per billion. Two clocks can differ by twice this.
     pub(crate) rate: i64,
@@ -121,6 +131,9 @@ impl Bounds {
         let hosts = self.hosts as u64;
         let any = |random: &mut Random| usize::try_from(random.in_range(0, hosts)).unwrap_or(0);
         let host = any(random);
+        if self.has_arbiter && random.one_in(5) {
+            return of_arbiter(host, random);
+        }
         let down = random.in_range(200, 4_000);
         match random.in_range(0, 39) {
             0 | 1 => Fault::KillDaemon { host, down },
@@ -170,6 +183,17 @@ impl Bounds {
             33..=35 => Fault::Revoke { group: any_group(random), host },
             _ => Fault::Vote { host, votes: random.one_in(3) },
         }
+    }
+}
+
+fn of_arbiter(host: usize, random: &mut Random) -> Fault {
+    match random.below(10) {
+        0 => Fault::WipeArbiter,
+        1..=3 => Fault::HealArbiter,
+        _ => Fault::Arbiter {
+            host: random.one_in(2).then_some(host),
+            fault: random.pick(&ArbiterFault::ALL),
+        },
     }
 }
 

@@ -43,4 +43,6 @@ pub enum Plant {
     DynamicByDefault,
     /// With --members: directors send no statements about forks.
     ForkStatementsLost,
+    /// With --arbiter: every claim wins, even that of a record which has a winner.
+    TwoWinners,
 }

@@ -9,12 +9,17 @@ use leasehold_model::Role;
 pub struct Shape {
     pub directors: usize,
     pub has_witness: bool,
+    pub has_arbiter: bool,
 }
 
 impl Shape {
     /// Three directors, two and a witness, and a pair, in turn.
     pub(crate) fn of_seed(seed: u64) -> Self {
-        Self { directors: if seed % 3 == 1 { 3 } else { 2 }, has_witness: seed % 3 == 2 }
+        Self {
+            directors: if seed % 3 == 1 { 3 } else { 2 },
+            has_witness: seed % 3 == 2,
+            has_arbiter: false,
+        }
     }
 
     pub(crate) fn hosts(self) -> usize {
@@ -34,6 +39,7 @@ impl Shape {
 impl fmt::Display for Shape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let witness = if self.has_witness { " and a witness" } else { "" };
-        write!(f, "{} directors{witness}", self.directors)
+        let arbiter = if self.has_arbiter { " and an arbiter" } else { "" };
+        write!(f, "{} directors{witness}{arbiter}", self.directors)
     }
 }

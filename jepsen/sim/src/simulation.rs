@@ -2,6 +2,7 @@
 //! invariants.
 
 mod acts;
+mod arming;
 mod client_checks;
 mod cloud;
 mod faults;
@@ -11,7 +12,9 @@ mod histories;
 mod members;
 mod placement;
 mod remedies;
+mod single_faults;
 mod spares;
+mod third_member;
 
 use std::sync::Arc;
 
@@ -19,6 +22,7 @@ use leasehold_proto::peer::{DaemonDiedRequest, LeaseName};
 use leasehold_raft::lease::{Profile, Timing};
 use leasehold_random::Random;
 
+use crate::arbiter::Store;
 use crate::cloud::Provider;
 use crate::host::{Host, Site};
 use crate::nemesis::Bounds;
@@ -146,6 +150,9 @@ impl Simulation {
         let world = Shared::new(hosts, settings.plant, Trace::new(scratch));
         world.lock().tests_placement = settings.tests_placement || settings.checks_clients();
         world.lock().cloud = settings.tests_cloud.then(|| Provider::new(stream(3)));
+        let has_arbiter = shape.has_arbiter;
+        world.lock().arbiter =
+            has_arbiter.then(|| Store::new(stream(4), plant == Some(Plant::TwoWinners)));
         let network = Network::new(stream(1), world.clone());
         let ledger = Arc::default();
         // Every fourth cluster begins on an old version, and is upgraded as its daemons restart. A
@@ -177,7 +184,8 @@ impl Simulation {
         let ttl_ms = u64::try_from(timing.ttl.as_millis()).unwrap_or(u64::MAX);
         // The drift bound limits the difference between two clocks, so each clock gets just under
         // half.
-        let bounds = Bounds { hosts: hosts.len(), ttl_ms, rate: drift * beyond * 49 / 100 };
+        let bounds =
+            Bounds { hosts: hosts.len(), has_arbiter, ttl_ms, rate: drift * beyond * 49 / 100 };
         Self {
             settings,
             bounds,
@@ -210,6 +218,14 @@ impl Simulation {
             return self.test_cloud();
         }
         self.heal_and_judge(None)?;
+        if self.settings.shape.has_arbiter {
+            self.require_arming()?;
+            if !self.settings.tests_members {
+                return self.test_arbiter();
+            }
+            // The first arming may have taken the whole span.
+            self.perform_any_act()?;
+        }
         while self.now < self.settings.span {
             if self.settings.tests_members {
                 self.perform_any_act()?;
@@ -228,6 +244,7 @@ impl Simulation {
         self.now += TICK;
         self.site.world.lock().now = self.now;
         self.deliver();
+        self.site.world.lock().step_arbiter();
         self.due();
         for host in 0..self.hosts.len() {
             if !self.hosts[host].is_frozen(self.now) {

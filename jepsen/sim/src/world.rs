@@ -9,6 +9,7 @@ use leasehold_model::{BootNanos, Epoch, GroupId};
 use leasehold_node_core::member::CLOSED;
 use serde_json::{Value, json};
 
+use crate::arbiter::Store;
 use crate::clock::Clock;
 use crate::cloud::Provider;
 use crate::plant::Plant;
@@ -98,6 +99,7 @@ pub(crate) struct World {
     /// The run injects faults of machines instead of faults of daemons and the network.
     pub(crate) tests_placement: bool,
     pub(crate) cloud: Option<Provider>,
+    pub(crate) arbiter: Option<Store>,
     /// For each group: the latest epoch under which a host opened its fence, and that host.
     pub(crate) opened: BTreeMap<GroupId, (Epoch, usize)>,
     /// Every group that is or was a director's share of a shared instance.
@@ -123,6 +125,7 @@ impl Shared {
             plant,
             tests_placement: false,
             cloud: None,
+            arbiter: None,
             opened: BTreeMap::new(),
             shares: BTreeSet::new(),
             forks: None,

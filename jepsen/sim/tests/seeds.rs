@@ -197,3 +197,34 @@ fn a_second_cluster_is_found() {
     let run = simulate(&["--members", "--act=faults", "--seed", "3", "--hours", "1", plant]);
     assert!(!run.status.success() && text(&run).contains("a second cluster"), "{}", text(&run));
 }
+
+/// How often `event` has occurred in all seeds of a run.
+fn count(output: &Output, event: &str) -> u64 {
+    let number = |rest: &str| rest.split([',', '\n']).next().unwrap().parse::<u64>().unwrap();
+    text(output).split(&format!(" {event}: ")).skip(1).map(number).sum()
+}
+
+#[test]
+fn a_pair_with_an_arbiter_survives_faults_and_arms_again() {
+    let run = simulate(&["--arbiter", "--seeds=5", "--hours=0"]);
+    let least = [("armed", 9), ("won", 3), ("survived", 3)];
+    let has_all = least.iter().all(|(event, times)| count(&run, event) >= *times);
+    assert!(run.status.success() && has_all, "{}", text(&run));
+}
+
+#[test]
+fn a_pair_arms_again_after_a_third_member_and_after_a_restore() {
+    for act in ["--act=third-member", "--act=restore"] {
+        let run = simulate(&["--arbiter", "--members", "--hours=0", act]);
+        assert!(run.status.success() && count(&run, "armed") >= 2, "{}", text(&run));
+    }
+}
+
+#[test]
+fn an_arbiter_that_names_two_winners_is_found_identically_in_two_runs() {
+    let asked = ["--arbiter", "--seed=3", "--plant=two-winners"];
+    let [first, again] = [simulate(&asked), simulate(&asked)];
+    let is_found = text(&first).contains("FAILED at") && count(&first, "won") >= 2;
+    assert!(!first.status.success() && is_found, "{}", text(&first));
+    assert_eq!(hash(&first), hash(&again));
+}

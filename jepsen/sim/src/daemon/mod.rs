@@ -10,6 +10,7 @@ mod machine;
 mod proposals;
 mod report;
 mod socket;
+mod spare_vote;
 mod stop;
 
 use std::path::PathBuf;
@@ -156,6 +157,9 @@ async fn serve(
     tokio::spawn(note_leadership(parts.clone(), raft.clone(), governor.clone()));
     tokio::spawn(membership::reconcile(raft.clone()));
     tokio::spawn(note_voters(parts.clone(), raft.clone()));
+    if parts.shape.has_arbiter && parts.role() == Role::Director {
+        tokio::spawn(spare_vote::run(parts.clone(), raft.clone(), report.clone()));
+    }
     let to_leader = ToLeader::new(governor, &raft, wires);
     tokio::spawn(machine::run(parts.clone(), raft.clone(), to_leader, to_voters, liveness, report));
     tokio::spawn(proposals::run(parts.clone(), raft.clone(), requests));

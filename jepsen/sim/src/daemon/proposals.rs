@@ -1,6 +1,6 @@
 //! The log entries that a simulated daemon proposes at startup and on an operator's request.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use leasehold_model::{Config, GroupId, NodeId, Role, Script, TrackScript, Weight};
@@ -46,6 +46,8 @@ pub(crate) enum OperatorRequest {
     Revoke(GroupId, usize),
     /// Promote or demote a host.
     Vote(usize, bool),
+    /// `member remove`.
+    Remove(usize),
     /// `quorum dynamic`.
     DynamicQuorum,
     /// Transfer leadership to another voter.
@@ -75,6 +77,8 @@ pub(crate) struct Ledger {
     pub(crate) incarnation: u64,
     /// Whether the next configuration of a copy of the cluster has a VIP of the original.
     pub(crate) copy_contests: bool,
+    /// The spare votes with which a pair has been armed.
+    pub(crate) armed_with: BTreeSet<NodeId>,
 }
 
 impl Ledger {
@@ -173,6 +177,10 @@ async fn handle_request(parts: Parts, raft: RaftNode, request: OperatorRequest) 
         },
         OperatorRequest::Pin(group, host) => match node(host) {
             Some(node) => propose(&raft, Command::Pin { group, node }).await.map(drop),
+            None => Ok(()),
+        },
+        OperatorRequest::Remove(host) => match node(host) {
+            Some(node) => propose(&raft, Command::Remove { node }).await.map(drop),
             None => Ok(()),
         },
         OperatorRequest::MoveBack => move_back(&raft, parts.node, parts.host()).await,

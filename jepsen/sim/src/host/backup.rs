@@ -33,7 +33,7 @@ pub(crate) struct Backup {
     files: Files,
     /// What the member had applied.
     pub(crate) state: Arc<State>,
-    /// Whether the member may be the only voter in this copy.
+    /// Whether the member may be the only voter in this copy, or may win its spare vote.
     pub(crate) votes_alone: bool,
 }
 
@@ -41,9 +41,10 @@ impl Host {
     /// `None` unless the host is a member that has applied something.
     pub(crate) fn backup(&self) -> Option<Backup> {
         let (identity, state) = (self.identity()?, self.applied.clone());
-        let logged = self.raft().map_or(self.last_voters.clone(), |raft| raft.members().voter_sets);
-        let votes_alone =
-            logged.iter().chain(&state.voters).any(|voters| voters.iter().eq([&identity.node]));
+        let logged = self.logged_voters();
+        let votes_alone = logged.iter().chain(&state.voters).any(|voters| {
+            voters.iter().eq([&identity.node]) || voters.iter().any(|voter| voter.is_spare())
+        });
         let (log, files) = (self.disk.durable(), read_files(&self.dir).ok()?);
         (state.applied > 0).then_some(Backup { identity, log, files, state, votes_alone })
     }

@@ -39,6 +39,8 @@ pub enum Act {
     ClosedPort,
     /// The client check fails on random directors, among other faults.
     ClientFaults,
+    /// With --arbiter: a third member joins among faults, and is removed again.
+    ThirdMember,
 }
 
 impl Act {
@@ -51,6 +53,7 @@ impl Simulation {
     pub(super) fn perform_any_act(&mut self) -> Checked {
         let mut acts = [Act::value_variants(), &[Act::Faults; 2]].concat();
         acts.retain(|act| act.needs_client_checks() == self.settings.checks_clients());
+        acts.retain(|act| *act != Act::ThirdMember || self.settings.shape.has_arbiter);
         let act = self.settings.act.unwrap_or(self.random.pick(&acts));
         self.site.world.lock().note(0, "act", &json!(format!("{act:?}")));
         if act.needs_client_checks() {
@@ -69,11 +72,13 @@ impl Simulation {
             Act::DeadService => self.fail_checks_then_service()?,
             Act::ClosedPort => self.fail_checks_beside_closed_port()?,
             Act::ClientFaults => self.fail_checks_at_random()?,
+            Act::ThirdMember => self.add_and_remove_third_member()?,
         }
         if matches!(act, Act::Faults | Act::Shutdown) && !self.may_fork() {
             self.serve_with_a_majority()?;
         }
-        self.heal_and_judge(None)
+        self.heal_and_judge(None)?;
+        self.require_arming()
     }
 
     pub(super) fn shuffled_hosts(&mut self) -> Vec<usize> {
@@ -124,6 +129,9 @@ impl Simulation {
         self.heal_and_judge(None)?;
         self.inject_for(0, 4)?;
         self.heal_and_judge(None)?;
+        if self.settings.shape.has_arbiter && self.random.one_in(2) {
+            self.require_arming()?;
+        }
         Ok(backups)
     }
 
@@ -169,7 +177,8 @@ impl Simulation {
         let mut hosts: Vec<usize> = hosts.into_iter().rev().collect();
         let voters: BTreeSet<_> = cold[&hosts[0]].state.voters.iter().flatten().collect();
         hosts.sort_by_key(|host| !voters.contains(&cold[host].identity.node));
-        let mut count = voters.len() / 2 + 1;
+        let mut count =
+            voters.len() / 2 + 1 - voters.iter().filter(|voter| voter.is_spare()).count();
         if self.random.one_in(4) {
             (hosts, count) = (self.shuffled_hosts(), 1 + self.random.below(hosts.len()));
         }

@@ -52,9 +52,7 @@ impl Simulation {
             }
             Fault::HealNetwork => self.site.network.heal(),
             Fault::Rate { host, faster } => {
-                let mut world = self.site.world.lock();
-                let now = world.now;
-                world.kernels[host].clock.set_rate(now, faster);
+                self.site.world.lock().kernels[host].clock.set_rate(self.now, faster);
             }
             Fault::SlowDisk { host, takes } => self.hosts[host].disk.slow((takes / 2, takes)),
             Fault::SlowKernel { host, takes } => {
@@ -62,6 +60,12 @@ impl Simulation {
             }
             Fault::FailDisk { host } => self.hosts[host].disk.fail(),
             Fault::HealDisk { host } => self.hosts[host].disk.heal(),
+            Fault::Arbiter { host, fault } => {
+                let hit = host.map_or(0..hosts, |host| host..host + 1);
+                self.site.world.lock().store().faults.extend(hit.map(|host| (host, fault)));
+            }
+            Fault::HealArbiter => self.site.world.lock().store().faults.clear(),
+            Fault::WipeArbiter => self.site.world.lock().store().records.clear(),
             Fault::Transfer => self.ask_leader(OperatorRequest::Transfer),
             Fault::Retime { host, profile } => {
                 self.hosts[host].submit(OperatorRequest::Retime(Some(profile)))

@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::{Checked, SECOND, Simulation};
+use crate::arbiter::ArbiterFault;
 use crate::daemon::OperatorRequest;
 use crate::nemesis::Fault;
 
@@ -54,6 +55,7 @@ impl Simulation {
             self.hosts[*host].node().is_some_and(|node| state.voters[0].contains(&node))
         });
         side.truncate(side.len() / 2 + 1);
+        let peer = side.pop_if(|_| state.is_armed());
         side.sort_unstable();
         let snapshots: Vec<_> = side.iter().filter_map(|host| self.hosts[*host].backup()).collect();
         for _ in 0..self.random.pick(&[2, 30]) {
@@ -61,6 +63,10 @@ impl Simulation {
             self.wait(SECOND / 10)?;
         }
         self.separate(&side);
+        if peer.is_some() {
+            // One director is a quorum, unless its peer takes the spare vote first.
+            self.inject(Fault::Arbiter { host: peer, fault: ArbiterFault::Refused });
+        }
         side.iter().for_each(|host| self.power_off(*host));
         self.wait(self.ttl())?;
         self.allow_forks();

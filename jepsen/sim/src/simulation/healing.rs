@@ -67,6 +67,7 @@ impl Simulation {
         for kernel in &mut world.kernels {
             (kernel.binds_in, kernel.machine.fault, kernel.dead_service) = (QUICK, None, None);
         }
+        world.arbiter.iter_mut().for_each(|store| store.faults.clear());
         drop(world);
         self.site.network.heal();
         for host in &mut self.hosts {
@@ -255,7 +256,7 @@ impl Simulation {
     }
 
     /// Undoes the operator's actions from the fault phase.
-    fn operate(&self, handicap: Option<&Handicap>) {
+    pub(super) fn operate(&self, handicap: Option<&Handicap>) {
         if self.is_divided() {
             // Faults may have refused every change so far.
             let unconfigured = self.hosts.iter().filter(|host| host.applied.revision.0 == 0);

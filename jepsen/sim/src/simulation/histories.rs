@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{Code, NodeId};
+use leasehold_raft::lease::spare_among;
 use serde_json::json;
 
 use super::{Checked, SECOND, Simulation};
@@ -210,7 +211,10 @@ impl Simulation {
     /// Whether `host` is a voter with the newest state of its side, and that side has a quorum.
     pub(super) fn can_lead(&self, host: &Host) -> bool {
         let Some(raft) = host.raft() else { return false };
-        let side: BTreeSet<NodeId> = self.side_of(host.index).filter_map(Host::node).collect();
+        let mut side: BTreeSet<NodeId> = self.side_of(host.index).filter_map(Host::node).collect();
+        let can_win =
+            |spare: &NodeId| self.site.world.lock().store().would_name(*spare, raft.node());
+        side.extend(spare_among(&host.logged_voters()).filter(can_win));
         let elects = |voters: &BTreeSet<NodeId>| {
             voters.contains(&raft.node()) && (voters & &side).len() > voters.len() / 2
         };

@@ -234,7 +234,8 @@ impl Simulation {
         let wanted = if self.settings.shape.is_pair() { 1 } else { self.hosts.len() };
         let is_right =
             |voters: &BTreeSet<_>| voters.len() == wanted && voters.is_subset(&up_to_date);
-        if !state.voters.iter().all(is_right) {
+        let is_armed = self.settings.shape.is_pair() && state.is_armed();
+        if !is_armed && !state.voters.iter().all(is_right) {
             return Some(format!("the voters are {:?}", state.voters));
         }
         self.lost_change()

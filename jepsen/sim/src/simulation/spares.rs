@@ -98,7 +98,7 @@ impl Simulation {
         self.fail("the spare machines did not form a cluster".to_owned())
     }
 
-    fn remove_spares(&mut self) -> Checked {
+    pub(super) fn remove_spares(&mut self) -> Checked {
         let hosts = self.site.listed.end;
         (hosts..self.hosts.len()).for_each(|spare| self.power_off(spare));
         self.wait(self.ttl())?;
