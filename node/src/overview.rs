@@ -43,7 +43,9 @@ pub(super) fn status(sheet: &mut Sheet, status: &Status, shows_all: bool) {
     sheet.gap();
     let Cluster { id, term, revision, .. } = cluster;
     let leader = leader(cluster);
-    let line = format!("cluster {id}  revision {revision}  term {term}  Raft leader {leader}");
+    let armed = if cluster.armed { "  armed" } else { "" };
+    let line =
+        format!("cluster {id}  revision {revision}  term {term}  Raft leader {leader}{armed}");
     sheet.line(Tone::Dim, &line);
 }
 

@@ -76,8 +76,8 @@ pub(super) fn join(target: &Target, args: &Join) -> anyhow::Result<()> {
     let Settings { name, node, role, cluster, peers, .. } = directory.settings();
     if peers.len() == 2 && *role == Role::Director {
         out::note(
-            "note: a pair needs a witness to survive its holder's death; to add one, run \
-             `leasehold token create --role witness`",
+            "note: a pair needs a witness or an arbiter to survive its holder's death; see pair.md in \
+             the manual",
         );
     }
     let next = how_to_start(data_dir);

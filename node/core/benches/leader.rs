@@ -9,6 +9,7 @@
 #[path = "../src/leader/tests/site.rs"]
 mod site;
 
+#[expect(dead_code, reason = "the unit tests use more of the fixtures")]
 #[path = "../src/fixtures.rs"]
 mod fixtures;
 

@@ -107,7 +107,8 @@ impl Status {
                 (reached.len() <= votes / 2).then(|| Objection::transient(reason))
             });
         }
-        // With a dynamic quorum, the stop waits until another director has the vote.
+        // With a dynamic quorum, the stop waits until another director has the vote. An armed pair
+        // gives up its spare vote in that time, so it needs no arbiter.
         if self.cluster.quorum.as_deref() == Some("dynamic")
             && working.iter().any(|member| member.role == Some(Role::Director))
         {

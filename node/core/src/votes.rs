@@ -8,6 +8,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use leasehold_model::{Code, Condition, NodeId, Role};
+use leasehold_raft_core::lease::{StandIn, spare_among};
 use leasehold_raft_core::state::{FAULT_TOLERANT, State};
 
 /// What an operator accepts with a dynamic quorum of three or more members.
@@ -78,17 +79,40 @@ pub fn may_exit(
         || voter_sets.iter().chain(&state.voters).all(is_dispensable)
 }
 
-/// The running directors that are meant to vote, but don't while a single member has the vote.
+/// The member that commits without any other: the sole voter, or the winner of the spare vote. `won` is
+/// the caller's latest win.
 #[must_use]
-pub fn standbys(state: &State, failed: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-    directors(state, &replicas_without_vote(state, failed)).collect()
+pub fn lone_voter(state: &State, won: Option<StandIn>) -> Option<NodeId> {
+    state.sole_voter().or(won.filter(|won| won.is_in_use(&state.voters)).map(|won| won.host))
 }
 
-/// Like [`standbys`], but with the witnesses.
+/// With a dynamic quorum: the running members beside `voter` that are meant to vote.
 #[must_use]
-pub fn replicas_without_vote(state: &State, failed: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-    let voter = state.sole_voter().filter(|_| state.dynamic_quorum);
-    voter.map(|voter| &staying(state, failed) - &[voter].into()).unwrap_or_default()
+pub fn replicas(state: &State, failed: &BTreeSet<NodeId>, voter: NodeId) -> BTreeSet<NodeId> {
+    staying(state, failed)
+        .into_iter()
+        .filter(|node| state.dynamic_quorum && *node != voter)
+        .collect()
+}
+
+/// Whether `node` has the only vote or votes beside a spare, and another director could vote alone.
+#[must_use]
+pub fn can_pass_on_vote(state: &State, failed: &BTreeSet<NodeId>, node: NodeId) -> bool {
+    (state.sole_voter() == Some(node) || votes_with_spare(state, node))
+        && directors(state, &replicas(state, failed, node)).next().is_some()
+}
+
+/// The spare that votes, or that may enter the voters with the next entry.
+#[must_use]
+pub fn current_spare(state: &State) -> Option<NodeId> {
+    spare_among(&state.voters).or(state.offered_spare().map(|spare| spare.id))
+}
+
+/// Whether `node` votes beside the [current spare](current_spare), so that its loss needs the arbiter.
+#[must_use]
+pub fn votes_with_spare(state: &State, node: NodeId) -> bool {
+    current_spare(state).is_some()
+        && state.spare_vote.as_ref().is_some_and(|spare| spare.confirmed_by.contains(&node))
 }
 
 /// Whether so few members have started and not stopped that they share a single vote.
@@ -101,35 +125,39 @@ pub fn share_a_vote(state: &State) -> bool {
 }
 
 /// The notice for a cluster that the death of one machine can take down, now or after clean stops.
+/// `has_arbiter` says whether the asking member's cluster file names an arbiter.
 #[must_use]
-pub fn risk(state: &State) -> Option<Condition> {
+pub fn risk(state: &State, has_arbiter: bool) -> Option<Condition> {
     let chosen = || state.members.values().filter(|member| member.votes);
     let voter = state.sole_voter().map(|node| state.name_of(node));
     let now = voter.map(|name| format!(" ({name} has the only vote)")).unwrap_or_default();
-    let (code, text) = match chosen().count() {
-        2 if chosen().all(|member| member.role == Role::Director) => {
-            let text = match state.dynamic_quorum {
-                true => {
-                    "a pair needs a witness to survive the death of the director that has the vote"
-                }
-                false => {
-                    "a pair with a fixed quorum needs a witness to survive the loss of either director"
-                }
-            };
-            (Code::NeedsWitness, text)
-        }
+    let notice = |code, text: &str| Condition::new(code, format!("{text}{now}"));
+    let is_pair = chosen().count() == 2 && chosen().all(|member| member.role == Role::Director);
+    let (text, remedy) = match chosen().count() {
+        _ if state.is_armed() => return None,
+        _ if is_pair && !state.dynamic_quorum => (
+            "a pair with a fixed quorum needs a witness to survive the loss of either director",
+            "add a witness, or run `leasehold quorum auto` and use an arbiter",
+        ),
+        _ if is_pair && has_arbiter => (
+            "the pair is not armed, so every VIP goes down if its voter loses power or its cable",
+            "it arms within a minute once both directors run this version, can use the \
+             arbiter, and are not drained",
+        ),
+        _ if is_pair => (
+            "a pair needs a witness or an arbiter, or every VIP goes down if its voter loses power \
+             or its cable",
+            Code::NeedsWitness.remedy(),
+        ),
         FAULT_TOLERANT.. if state.dynamic_quorum && !state.auto_quorum => {
-            (Code::DynamicQuorum, PRICE_OF_DYNAMIC)
+            return Some(notice(Code::DynamicQuorum, PRICE_OF_DYNAMIC));
         }
         2.. if state.sole_voter().is_some() => {
-            let text = format!("the cluster does not survive the death of its voter{now}");
-            return Some(
-                Condition::new(Code::NeedsWitness, text).with_remedy("start a third member"),
-            );
+            ("the cluster does not survive the death of its voter", "start a third member")
         }
         _ => return None,
     };
-    Some(Condition::new(code, format!("{text}{now}")))
+    Some(notice(Code::NeedsWitness, text).with_remedy(remedy))
 }
 
 /// The members that are meant to vote, are running, and are not about to stop.

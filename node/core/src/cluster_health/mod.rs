@@ -138,6 +138,9 @@ fn earlier(first: Option<u64>, second: Option<u64>) -> Option<u64> {
 /// What only the leader can know, because it has every member's report.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaderFindings {
+    /// Whether both directors of a pair can count on the spare vote.
+    #[serde(default)]
+    pub is_armed: bool,
     pub conditions: Vec<ListedCondition>,
     /// How many voters may fail before the quorum is lost.
     pub spare_voters: usize,

@@ -68,6 +68,7 @@ pub(crate) fn survey<'a>(
     let needed =
         directors.iter().filter(|voter| Director::is_needed_for_quorum(directors, voter.node));
     LeaderFindings {
+        is_armed: Director::are_armed(directors),
         needed_voters: needed.map(|voter| voter.name.to_owned()).collect(),
         conditions: found.into_list(),
         spare_voters: Director::spare_voters(directors),

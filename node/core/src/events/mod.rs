@@ -17,7 +17,7 @@ use std::time::Duration;
 
 pub use outbox::Outbox;
 pub use paths::PathWatch;
-pub use quorum::{NoQuorum, QuorumWatch, Rollback, Voters};
+pub use quorum::{NoQuorum, QuorumWatch, Rollback, SpareStatus, Voters};
 pub use read::{Filter, known_events, unseen};
 pub use recorder::EventRecorder;
 pub use text::{DescribedEvent, Level, describe_event, describe_outage, time_of_day};

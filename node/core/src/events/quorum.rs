@@ -1,10 +1,11 @@
 //! Detects a lost quorum: this member has had no leader for longer than an election takes.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
-use leasehold_model::BootNanos;
-use leasehold_raft_core::lease::Timing;
+use leasehold_model::{BootNanos, Code, Condition, NodeId};
+use leasehold_raft_core::lease::{StandIn, Timing, spare_among};
 use leasehold_raft_core::state::{Event, EventKind, RECOVER_COMMANDS};
 use serde::Serialize;
 
@@ -24,6 +25,58 @@ pub struct Voters {
     /// Of the directors that respond, that with the newest log.
     #[serde(skip)]
     pub survivor: Option<String>,
+    /// Set if a spare votes too. The other fields count only members.
+    #[serde(skip)]
+    pub spare: Option<SpareStatus>,
+}
+
+/// Why the spare vote of a pair gives this member no quorum.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SpareStatus {
+    Undecided,
+    ArbiterFails,
+    WonByPeer,
+    /// The spare enters or leaves, and the peer has the only vote of the other voter set.
+    Insufficient,
+}
+
+impl SpareStatus {
+    /// `voter_sets` are the latest in the log of `node`, and `own` are its conditions.
+    #[must_use]
+    pub fn of(node: NodeId, voter_sets: &[BTreeSet<NodeId>], own: &[Condition]) -> Option<Self> {
+        let stand_in = StandIn { spare: spare_among(voter_sets)?, host: node };
+        let has = |code| own.iter().any(|condition| condition.code == code);
+        Some(if !stand_in.is_quorum(voter_sets) {
+            Self::Insufficient
+        } else if has(Code::SpareVoteLost) {
+            Self::WonByPeer
+        } else if has(Code::ArbiterFailing) {
+            Self::ArbiterFails
+        } else {
+            Self::Undecided
+        })
+    }
+
+    fn reason(self) -> &'static str {
+        match self {
+            Self::Undecided => "the arbiter has not awarded the spare vote yet",
+            Self::ArbiterFails => "the arbiter fails too",
+            Self::WonByPeer => "it has won the spare vote",
+            Self::Insufficient => "the spare vote can't replace it",
+        }
+    }
+
+    /// The part of the remedy before the commands of a recovery.
+    fn remedy(self, peer: &str) -> String {
+        let more = match self {
+            Self::Undecided => ", or wait for the arbiter",
+            Self::ArbiterFails => ", or repair the arbiter",
+            Self::WonByPeer | Self::Insufficient => {
+                ", which may have gone on alone: a recovery would fork the history"
+            }
+        };
+        format!("start or reconnect {peer}{more}. If {peer} is switched off for good")
+    }
 }
 
 /// Why a majority of the voters gets no working leader.
@@ -120,6 +173,17 @@ impl Voters {
         self.voters.saturating_sub(self.silent.len())
     }
 
+    /// Whether the silent voters could be a quorum.
+    #[must_use]
+    pub fn others_may_have_quorum(&self) -> bool {
+        self.silent.len() + usize::from(self.spare.is_some()) > self.voters / 2
+    }
+
+    /// The silent director of a pair that has a spare vote.
+    fn lost_peer(&self) -> Option<(&String, SpareStatus)> {
+        self.silent.first().filter(|_| self.silent.len() == 1).zip(self.spare)
+    }
+
     /// What to do. The commands work in this order on the host that is named.
     #[must_use]
     pub fn remedy(&self) -> String {
@@ -130,6 +194,7 @@ impl Voters {
             Some(Rollback::EntriesMissing { silent }) if !silent.is_empty() => {
                 format!("start or reconnect {}. If that is impossible", silent.join(", "))
             }
+            None if let Some((peer, spare)) = self.lost_peer() => spare.remedy(peer),
             None if !self.silent.is_empty() => {
                 "start or reconnect a majority of the voters. If they are lost for good".to_owned()
             }
@@ -166,6 +231,9 @@ impl fmt::Display for Voters {
         if let Some(name) = &self.sole_voter {
             let fault = if self.silent.is_empty() { "lead" } else { "answer" };
             return write!(f, "{name} has the only vote, and does not {fault}");
+        }
+        if let Some((peer, spare)) = self.lost_peer() {
+            return write!(f, "{peer} does not answer, and {}", spare.reason());
         }
         let (reached, voters) = (self.reached(), self.voters);
         match &self.silent[..] {

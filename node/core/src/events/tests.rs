@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, Cause, Epoch, GroupId, NodeId, Revision, Role};
+use leasehold_model::{BootNanos, Cause, Code, Condition, Epoch, GroupId, NodeId, Revision, Role};
 use leasehold_node_config::document::parse_toml;
 use leasehold_raft_core::lease::{Profile, Timing};
 use leasehold_raft_core::state::{
@@ -223,4 +223,30 @@ fn a_move_is_seen_once_however_its_instances_are_regrouped() {
     };
     let all = [moved(1, &["a"]), moved(1, &["b", "c"]), moved(2, &["a"])];
     assert_eq!(unseen(&all, &[moved(1, &["a", "b"])]), [moved(1, &["c"]), moved(2, &["a"])]);
+}
+
+#[test]
+fn a_director_without_its_peer_says_why_the_spare_vote_does_not_help() {
+    let armed = crate::fixtures::armed_pair().voters;
+    let leaving = vec![armed[0].clone(), [NodeId(1)].into()];
+    for (sets, code, reason, remedy) in [
+        (&armed, Code::DiskFull, "has not awarded", "wait for the arbiter"),
+        (&armed, Code::ArbiterFailing, "the arbiter fails too", "repair the arbiter"),
+        (&armed, Code::SpareVoteLost, "it has won", "would fork"),
+        (&leaving, Code::ArbiterFailing, "can't replace it", "would fork"),
+    ] {
+        let voters = Voters {
+            voters: 2,
+            silent: vec!["ds1".to_owned()],
+            survivor: Some("ds2".to_owned()),
+            spare: SpareStatus::of(NodeId(2), sets, &[Condition::new(code, "")]),
+            ..Voters::default()
+        };
+        let text = format!("{voters}; {}", voters.remedy());
+        assert!(
+            [reason, remedy, "`leasehold recover`"].iter().all(|part| text.contains(part)),
+            "{text}"
+        );
+        assert!(voters.others_may_have_quorum());
+    }
 }

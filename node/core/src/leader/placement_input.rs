@@ -37,7 +37,9 @@ impl<'a> PlacementInput<'a> {
     }
 
     pub fn directors(&self) -> Vec<Director<'a>> {
-        let members = self.state.members.iter();
+        let (members, is_armed) = (self.state.members.iter(), self.state.is_armed());
+        // Until the spare has left, the quorum needs both directors or the arbiter.
+        let with_spare = self.state.voters.iter().find(|set| set.iter().any(|id| id.is_spare()));
         members
             .map(|(node, member)| {
                 let report = self.reports.get(*node);
@@ -47,10 +49,11 @@ impl<'a> PlacementInput<'a> {
                     role: member.role,
                     drained: member.drained,
                     // Older formats record only whether a member is meant to vote.
-                    votes: match self.state.voters.last() {
+                    votes: match with_spare.or(self.state.voters.last()) {
                         Some(voters) => voters.contains(node),
                         None => member.votes && member.incarnation > 0,
                     },
+                    may_claim: is_armed && with_spare.is_some_and(|set| set.contains(node)),
                     report: report.map(|report| &report.eligibility),
                     lag: report.map_or(Lag::None, |report| report.lag),
                 }

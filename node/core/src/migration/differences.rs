@@ -7,10 +7,10 @@ use super::Inspections;
 
 pub(super) fn differences(state: &State, inspections: &Inspections) -> Vec<String> {
     let mut lines = Vec::new();
-    if state.members.len() < FAULT_TOLERANT {
+    if state.members.len() < FAULT_TOLERANT && !state.is_armed() {
         lines.push(
             "without a third member, the VIPs go down if their holder loses power or its cable; \
-             add a witness"
+             add a witness or an arbiter"
                 .to_owned(),
         );
     }

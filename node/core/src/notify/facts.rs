@@ -178,6 +178,7 @@ fn members(unit: &Unit<'_>, director: &str, report: &Eligibility) -> Vec<MemberF
                 role: Role::Director,
                 drained: false,
                 votes: true,
+                may_claim: false,
                 report: Some(report),
                 lag: Lag::None,
             },

@@ -107,7 +107,10 @@ fn the_voter_of_a_pair_may_stop_if_the_standby_can_take_the_vote() {
     let mut pair = healthy().without_next("the quorum needs ds1");
     pair.nodes.pop();
     assert_eq!(pair.stoppable(), "", "a fixed quorum");
-    (pair.cluster.quorum, pair.nodes[1].has_vote) = (Some("dynamic".to_owned()), Some(false));
+    pair.cluster.quorum = Some("dynamic".to_owned());
+    pair = pair.with("ds2", None, Code::ArbiterFailing, Severity::Warning);
+    assert_eq!(pair.stoppable(), "ds1 ds2", "both vote beside a spare");
+    pair.nodes[1].has_vote = Some(false);
     assert_eq!(pair.stoppable(), "ds1 ds2");
     pair.nodes[1].voter = false;
     assert_eq!(pair.stoppable(), "ds2", "a demoted standby");

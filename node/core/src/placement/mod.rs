@@ -40,7 +40,7 @@ use std::time::Duration;
 
 use leasehold_model::{
     BootNanos, Cause, ConnectivityFault, Eligibility, Epoch, ForeignMaster, GroupId, Instance,
-    NodeId, Revision, Role,
+    NodeId, Revision, Role, Tag,
 };
 use leasehold_raft_core::state::ClientRecord;
 use serde::{Deserialize, Serialize};
@@ -67,6 +67,8 @@ pub struct Director<'a> {
     pub role: Role,
     pub drained: bool,
     pub votes: bool,
+    /// It may claim the spare vote of an armed pair.
+    pub may_claim: bool,
     /// `None` if no report arrived within the last ttl.
     pub report: Option<&'a Eligibility>,
     pub lag: Lag,
@@ -81,7 +83,16 @@ impl Director<'_> {
     pub(crate) fn spare_voters(all: &[Self]) -> usize {
         let voters = || all.iter().filter(|member| member.votes);
         let working = voters().filter(|voter| voter.counts_for_quorum());
-        working.count().saturating_sub(voters().count() / 2 + 1)
+        (working.count() + usize::from(Self::are_armed(all)))
+            .saturating_sub(voters().count() / 2 + 1)
+    }
+
+    /// Whether either director of a pair would win the spare vote if the other failed now.
+    pub(crate) fn are_armed(all: &[Self]) -> bool {
+        let mut conditions =
+            all.iter().filter_map(|member| member.report).flat_map(|own| own.conditions.of(None));
+        all.iter().filter(|member| member.may_claim && member.counts_for_quorum()).count() == 2
+            && !conditions.any(|condition| condition.code.has(Tag::Arbiter))
     }
 
     /// Whether the quorum is lost if `node` fails.

@@ -157,6 +157,7 @@ impl Site {
             drained,
             report: Some(&self.up),
             votes: true,
+            may_claim: false,
             lag: Lag::None,
         };
         vec![director(1, "ds1", false), director(2, "ds2", self.drained)]

@@ -64,6 +64,8 @@ pub struct Membership {
 #[serde(default, remote = "Self")]
 pub struct Cluster {
     pub applied: u64,
+    /// Whether the leader knows that both directors of a pair can count on the spare vote.
+    pub armed: bool,
     pub id: String,
     pub last_leader: Option<String>,
     pub leader: Option<String>,

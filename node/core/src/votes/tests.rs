@@ -1,10 +1,11 @@
 //! The rules for votes, driven through the steps of the membership.
 
 use leasehold_model::GroupId;
-use leasehold_raft_core::state::{FORMAT, Lease};
+use leasehold_raft_core::state::{Command, Entry, FORMAT, Lease};
 use leasehold_random::Random;
 
 use super::*;
+use crate::fixtures::{SPARE, armed_pair};
 use crate::membership::{MembershipView, Step};
 
 fn nodes(ids: &[u64]) -> BTreeSet<NodeId> {
@@ -101,12 +102,12 @@ impl Site {
 fn the_vote_of_a_pair_follows_the_holder() {
     let mut site = Site::of(2);
     assert_eq!(site.voters(), &nodes(&[1]));
-    assert_eq!(standbys(&site.state, &site.down), nodes(&[2]));
+    assert_eq!(replicas(&site.state, &site.down, NodeId(1)), nodes(&[2]));
     site.hold(2);
     assert_eq!(site.voters(), &nodes(&[2]));
     site.stop(&[2]);
     assert_eq!((site.voters(), &site.down), (&nodes(&[1]), &nodes(&[2])));
-    assert_eq!(standbys(&site.state, &site.down), nodes(&[]));
+    assert_eq!(replicas(&site.state, &site.down, NodeId(1)), nodes(&[]));
 }
 
 #[test]
@@ -177,5 +178,33 @@ fn clean_stops_never_cost_the_quorum_while_a_director_stays() {
         }
         (1..=count).for_each(|id| site.start(id));
         assert_eq!(site.voters().len() as u64, if count == 2 { 1 } else { count }, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_pair_is_told_of_its_risk_unless_it_is_armed() {
+    assert_eq!(risk(&armed_pair(), true), None);
+    let text = |has_arbiter| risk(&Site::of(2).state, has_arbiter).unwrap().text();
+    assert!(text(false).contains("its cable (ds1 has the only vote); add a witness or an arbiter"));
+    assert!(text(true).starts_with("the pair is not armed"));
+}
+
+#[test]
+fn only_the_winner_of_the_voting_spare_commits_alone() {
+    let (state, host) = (armed_pair(), NodeId(2));
+    assert_eq!(lone_voter(&state, Some(StandIn { spare: SPARE, host })), Some(host));
+    assert_eq!(lone_voter(&state, Some(StandIn { spare: NodeId::spare(6), host })), None);
+    assert!(can_pass_on_vote(&state, &nodes(&[]), host));
+    assert!(!can_pass_on_vote(&state, &nodes(&[1]), host));
+}
+
+#[test]
+fn a_drained_director_loses_its_vote_once_it_holds_nothing() {
+    let mut state = armed_pair();
+    for (holder, voters) in [(1, nodes(&[1, 2, SPARE.0])), (2, nodes(&[2]))] {
+        state.leases.insert(GroupId(1), Lease { holder: Some(NodeId(holder)), ..Lease::default() });
+        let command = Command::Drain { node: NodeId(1), drained: true };
+        state.apply(state.applied + 1, &Entry { at_unix_ms: 0, command });
+        assert_eq!(wanted_voters(&state, &nodes(&[])), voters);
     }
 }

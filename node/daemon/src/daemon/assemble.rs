@@ -350,6 +350,7 @@ impl Daemon {
             raft: self.raft.clone(),
             governor: self.governor.clone(),
             address,
+            arbiter: self.cluster_file.as_ref().map(|file| file.arbiter.subscribe()),
             open: channels.open.reader(),
             lateness: channels.lateness.reader(),
             health: channels.health.reader(),

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold_model::{Code, NodeId, Role};
+use leasehold_model::{Code, Condition, NodeId, Role};
 use leasehold_node_core::events::{
-    NoQuorum, Outbox, PathWatch, QuorumWatch, Rollback, Voters, describe_event,
+    NoQuorum, Outbox, PathWatch, QuorumWatch, Rollback, SpareStatus, Voters, describe_event,
 };
 use leasehold_node_core::renewals::PathStatus;
 use leasehold_node_core::report::Fact;
@@ -121,7 +121,7 @@ pub(crate) fn run(inputs: Inputs) -> impl Future<Output = ()> {
             watch_forks(raft, reporter, &report),
             watch_address_conflicts(raft, reporter, &report),
             watch_paths(raft, paths, reporter, &report),
-            watch_quorum(raft, reporter, &no_quorum),
+            watch_quorum(raft, reporter, &report, &no_quorum),
         );
     }
 }
@@ -215,6 +215,7 @@ fn describe_down(raft: &RaftNode, down: &PathStatus, all: &[PathStatus]) -> Stri
 async fn watch_quorum(
     raft: &RaftNode,
     reporter: &Reporter,
+    report: &ReportSender,
     no_quorum: &watch::Sender<Option<NoQuorum>>,
 ) {
     let mut watch = QuorumWatch::new(reporter.node.clone(), &raft.timing(), boot_now());
@@ -223,7 +224,10 @@ async fn watch_quorum(
         watch.handle_timing(&raft.timing());
         let event = match raft.since_leader_contact().filter(|_| raft.has_working_leader()) {
             Some(ago) => watch.handle_leader(ago, boot_now(), unix_ms()),
-            None => watch.handle_no_leader(voters(raft), boot_now(), unix_ms()),
+            None => {
+                let own = report.borrow().conditions.of(None).to_vec();
+                watch.handle_no_leader(voters(raft, &own), boot_now(), unix_ms())
+            }
         };
         no_quorum.send_replace(watch.lost().cloned());
         let Some(event) = event else { continue };
@@ -239,11 +243,11 @@ async fn watch_quorum(
     }
 }
 
-/// The voters, as this member sees them while it has no leader.
-pub(crate) fn voters(raft: &RaftNode) -> Voters {
+/// The voters, as this member sees them while it has no leader. `own` are its conditions.
+pub(crate) fn voters(raft: &RaftNode, own: &[Condition]) -> Voters {
     let (voters, silent) = (raft.latest_known_voters(), raft.unreachable_peers());
     let state = raft.state().borrow().clone();
-    let Members { voters: mut peers, learners, .. } = raft.members();
+    let Members { voters: mut peers, learners, voter_sets } = raft.members();
     peers.extend(learners);
     let name = |node: &NodeId| {
         peers.get(node).map_or_else(|| format!("node {node}"), |peer| peer.name.clone())
@@ -258,6 +262,8 @@ pub(crate) fn voters(raft: &RaftNode) -> Voters {
     let survivor = raft.logs().newest(|node| state.role_of(node) == Some(Role::Director));
     Voters {
         rollback,
+        // A peer's newer log may have other voters.
+        spare: SpareStatus::of(raft.node(), &voter_sets, own).filter(|_| voters.len() == 2),
         survivor: survivor.as_ref().map(name),
         voters: voters.len(),
         silent: voters.iter().filter(is_silent).map(name).collect(),

@@ -23,6 +23,8 @@ pub enum Tag {
     NotVoting,
     /// The member's status may be out of date.
     Uninformed,
+    /// The director can't count on a pair's spare vote.
+    Arbiter,
 }
 
 macro_rules! codes {
@@ -97,14 +99,14 @@ codes! {
     Paused, "paused", Notice, [],
         "to end the pause, run `leasehold resume`";
     NeedsWitness, "needs_witness", Notice, [],
-        "add a witness to the cluster file, or with `leasehold token create --role witness`";
-    ArbiterFailing, "arbiter_failing", Warning, [],
+        "add a witness or an arbiter to the cluster file; see pair.md in the manual";
+    ArbiterFailing, "arbiter_failing", Warning, [Arbiter],
         "check the arbiter, and run `leasehold doctor` on that director";
-    ArbiterUnfit, "arbiter_unfit", Warning, [],
+    ArbiterUnfit, "arbiter_unfit", Warning, [Arbiter],
         "choose another arbiter; see pair.md in the manual";
-    ArbiterUntested, "arbiter_untested", Notice, [],
+    ArbiterUntested, "arbiter_untested", Notice, [Arbiter],
         "wait until the test has ended";
-    SpareVoteLost, "spare_vote_lost", Warning, [],
+    SpareVoteLost, "spare_vote_lost", Warning, [Arbiter],
         "start or reconnect the other director";
     DynamicQuorum, "dynamic_quorum", Notice, [],
         "to let any majority serve, run `leasehold quorum auto` or `leasehold quorum fixed`";

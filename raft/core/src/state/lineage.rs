@@ -170,7 +170,9 @@ impl State {
             starts.at_new_address = starts.latest;
         }
         if let Some(lineage) = self.lineage.as_mut().map(Arc::make_mut) {
-            let moved_at = |voter| Some(lineage.starts.get(&voter)?.at_new_address);
+            // The copy of an armed director can go on alone, with the spare vote.
+            let host = |voter: NodeId| if voter.is_spare() { node } else { voter };
+            let moved_at = |voter| Some(lineage.starts.get(&host(voter))?.at_new_address);
             lineage.renumbered_at =
                 reached_by_quorum(&self.voters, moved_at).max(lineage.renumbered_at);
         }

@@ -31,14 +31,18 @@ pub enum SpareChange {
 
 impl State {
     /// The two directors, if they may have a spare vote now. A third voter ends that with its first
-    /// start, and a clean stop interrupts it.
+    /// start, and a clean stop interrupts it. So does a completed drain: that director can take nothing
+    /// over, and switching it off must not need the arbiter.
     #[must_use]
     pub fn armable_pair(&self) -> Option<BTreeSet<NodeId>> {
         let chosen =
             self.members.iter().filter(|(_, member)| member.votes && member.incarnation > 0);
         let pair: BTreeSet<_> = chosen.map(|(node, _)| *node).collect();
         let stays = |node: &NodeId| {
-            self.role_of(*node) == Some(Role::Director) && !self.stopped.contains_key(node)
+            let holds = || self.leases.values().any(|lease| lease.holder == Some(*node));
+            self.role_of(*node) == Some(Role::Director)
+                && !self.stopped.contains_key(node)
+                && (!self.members[node].drained || holds())
         };
         let is_supported =
             self.dynamic_quorum && self.renews_with_voters() && self.common_format() >= SPARE_VOTE;

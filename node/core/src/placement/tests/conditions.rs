@@ -298,3 +298,26 @@ fn a_probe_from_before_the_grant_does_not_evict_the_holder() {
     world.report(1).foreigners.insert("web".to_owned(), probing);
     assert_eq!(world.decisions(), vec![]);
 }
+
+#[test]
+fn a_pair_has_a_margin_only_while_both_directors_can_count_on_the_spare_vote() {
+    let margin = |change: &dyn Fn(&mut World)| {
+        let mut world = World::of(&[150, 100]);
+        world.held_by(1);
+        world.state = crate::fixtures::armed_pair();
+        change(&mut world);
+        (health(&mut world).survives, world.explain().contains("if ds1 fails, ds2 takes over"))
+    };
+    assert_eq!(margin(&|_| {}), (Some(1), true));
+    assert_eq!(margin(&|world| world.silence(2)), (Some(0), false));
+    assert_eq!(margin(&|world| world.state.voters.push([NodeId(1)].into())), (Some(0), false));
+    for code in
+        [Code::ArbiterFailing, Code::ArbiterUnfit, Code::ArbiterUntested, Code::SpareVoteLost]
+    {
+        let notice = Condition::new(code, "why").with_severity(Severity::Notice);
+        let found = margin(&|world| {
+            world.report(2).conditions.insert(None, notice.clone());
+        });
+        assert_eq!(found, (Some(0), false), "{code:?}");
+    }
+}

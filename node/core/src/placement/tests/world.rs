@@ -143,6 +143,7 @@ impl World {
                 role: *role,
                 drained: *drained,
                 votes: true,
+                may_claim: self.state.is_armed(),
                 report: report.as_ref(),
                 lag: self.lags.get(node).copied().unwrap_or(Lag::None),
             })

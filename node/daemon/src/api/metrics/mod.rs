@@ -43,6 +43,11 @@ impl Sources {
         self.node(&mut out);
         let has_findings = preview.is_some_and(|preview| preview.findings.is_some());
         health::write(&mut out, &self.view.cluster_health(&presence, preview), has_findings);
+        out.gauge(
+            "leasehold_armed",
+            "Whether both directors of a pair can count on the spare vote.",
+            presence.is_armed(preview),
+        );
         cluster::write(&mut out, self, &presence);
         instances::write(&mut out, &self.view, &presence, &vrrp);
         instances::outages(&mut out, &presence, &self.view.running_outages(&presence, preview));

@@ -9,10 +9,10 @@ use crate::api::grpc::control::ControlService;
 use crate::api::grpc::wait::{COMPLETION_TIMEOUT, POLL_INTERVAL};
 
 impl ControlService {
-    /// Whether a single vote is not where it belongs. Only a voter knows which members have failed.
+    /// Whether a single vote or a spare has yet to move. Only a voter knows which members have failed.
     pub(crate) fn is_vote_moving(&self, state: &State) -> bool {
         let failed = self.raft.liveness().borrow().failed_members();
-        has_single_vote(state) && state.voters != [wanted_voters(state, &failed)]
+        has_few_voters(state) && state.voters != [wanted_voters(state, &failed)]
     }
 
     /// With a single vote, waits until the instances and the vote are in their places. The voter
@@ -20,7 +20,7 @@ impl ControlService {
     /// `done` says what the command has achieved so far.
     pub(super) async fn wait_for_vote(&self, done: &str) -> Result<(), Status> {
         let arrived = async {
-            while has_single_vote(&self.state()) && !self.has_vote_arrived().await {
+            while has_few_voters(&self.state()) && !self.has_vote_arrived().await {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
@@ -45,7 +45,11 @@ impl ControlService {
     }
 }
 
-/// Whether one member has the only vote, or two have it while it moves.
-fn has_single_vote(state: &State) -> bool {
-    state.dynamic_quorum && state.voters.last().is_some_and(|voters| voters.len() <= 2)
+/// Whether one member has the only vote, or two vote: while it moves, or beside a spare.
+fn has_few_voters(state: &State) -> bool {
+    state.dynamic_quorum
+        && state
+            .voters
+            .last()
+            .is_some_and(|voters| voters.iter().filter(|voter| !voter.is_spare()).count() <= 2)
 }

@@ -48,7 +48,7 @@ impl AdmissionService {
         let config = self.raft.state().borrow().config.clone();
         refuse_if(addresses::refuse_member(&config, &member.address))?;
         if !self.raft.has_leader() {
-            let remedy = events::voters(&self.raft).remedy();
+            let remedy = events::voters(&self.raft, &[]).remedy();
             return Err(Status::unavailable(format!("it has no quorum; {remedy}")));
         }
         let signing = SigningRequest::parse(&csr).map_err(refused)?;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_model::{NodeId, Role};
-use leasehold_node_core::votes::{share_a_vote, standbys};
+use leasehold_node_core::votes::{can_pass_on_vote, share_a_vote, votes_with_spare};
 use leasehold_node_lease::membership;
 use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::{ChangeMemberRequest, Done};
@@ -80,7 +80,10 @@ impl ControlService {
                 Ok(done_if(!voted, format!("{name} is now a voter")))
             }
             Change::Demote | Change::Remove if self.raft.node() == node => {
-                self.pass_on_only_vote(node, author).await?;
+                let failed = self.raft.liveness().borrow().failed_members();
+                if can_pass_on_vote(&state, &failed, node) {
+                    self.demote(node, author).await?;
+                }
                 self.hand_over_leadership(&name).await?;
                 let mut leader = self.leader().await?.ok_or_else(|| {
                     Status::aborted(format!("{name} was elected leader again; try again"))
@@ -90,12 +93,15 @@ impl ControlService {
             }
             Change::Demote => {
                 self.retry_check(|asked| self.check_quorum_without(node, asked)).await?;
-                self.propose_for(author, Command::Vote { node, votes: false }).await?;
-                self.wait_for_voter_set(node, false).await?;
+                self.demote(node, author).await?;
                 Ok(done_if(voted, format!("{name} is no longer a voter")))
             }
             Change::Remove => {
                 self.retry_check(|asked| self.check_quorum_without(node, asked)).await?;
+                // A removed member answers no more, so the spare could then leave only by a claim.
+                if votes_with_spare(&self.state(), node) {
+                    self.demote(node, author).await?;
+                }
                 let drained = self.drain_before_removal(node, author).await?;
                 self.propose_for(author, Command::Remove { node }).await.map_err(|status| {
                     let why = status.message();
@@ -119,12 +125,8 @@ impl ControlService {
         }
     }
 
-    /// If this node has the only vote and a standby runs, waits until that standby has it.
-    async fn pass_on_only_vote(&self, node: NodeId, author: &str) -> Result<(), Status> {
-        let failed = self.raft.liveness().borrow().failed_members();
-        if standbys(&self.state(), &failed).is_empty() {
-            return Ok(());
-        }
+    /// Takes the vote of `node`, and waits until it has left the voters. A spare leaves with it.
+    async fn demote(&self, node: NodeId, author: &str) -> Result<(), Status> {
         self.propose_for(author, Command::Vote { node, votes: false }).await?;
         self.wait_for_voter_set(node, false).await
     }

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use leasehold_node_core::votes::{PRICE_OF_DYNAMIC, replicas_without_vote};
+use leasehold_node_core::votes::{PRICE_OF_DYNAMIC, lone_voter, replicas};
 use leasehold_proto::control::{Done, SetQuorumRequest};
+use leasehold_raft::lease::StandIn;
 use leasehold_raft::state::Command;
 use tonic::Status;
 
@@ -42,15 +43,17 @@ impl ControlService {
         Ok(done_if(changed, format!("the quorum is {message}")))
     }
 
-    /// While one director has the only vote, waits until the other running members have stored the
+    /// While one director commits alone, waits until the other running members have stored the
     /// entry at `index`. `recover` then finds every acknowledged change there. Returns a warning if no
     /// other member has stored it.
     pub(crate) async fn wait_for_standbys(&self, index: u64) -> Result<Option<String>, Status> {
         let (state, mut liveness) = (self.state(), self.raft.liveness());
         let failed = liveness.borrow().failed_members();
         let has_peers = state.members.values().filter(|member| member.votes).count() > 1;
-        let mut only_copy = state.sole_voter().filter(|_| has_peers);
-        for node in replicas_without_vote(&state, &failed) {
+        let won =
+            self.raft.won_spare().borrow().map(|spare| StandIn { spare, host: self.raft.node() });
+        let mut only_copy = lone_voter(&state, won).filter(|_| has_peers);
+        for node in only_copy.map(|voter| replicas(&state, &failed, voter)).unwrap_or_default() {
             tokio::select! {
                 // If this node no longer leads, the standby has got the vote, and so the entry.
                 _ = self.raft.wait_until_stored(node, index) => only_copy = None,

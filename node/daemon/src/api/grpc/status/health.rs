@@ -65,8 +65,10 @@ impl View {
         for (instance, notice) in flapping(&presence.state, ttl, unix_ms()) {
             found.add(None, [instance], notice);
         }
-        for notice in
-            votes::risk(&presence.state).into_iter().chain(migration::condition(&presence.state))
+        let has_arbiter = self.arbiter.as_ref().is_some_and(|setting| setting.borrow().is_some());
+        for notice in votes::risk(&presence.state, has_arbiter)
+            .into_iter()
+            .chain(migration::condition(&presence.state))
         {
             found.add(None, [], notice);
         }

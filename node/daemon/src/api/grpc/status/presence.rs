@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use leasehold_model::{GroupId, Instance, NodeId};
 use leasehold_node_core::cluster_health::is_joining;
-use leasehold_node_core::events::NoQuorum;
+use leasehold_node_core::events::{NoQuorum, Voters};
 use leasehold_node_core::leader::Reports;
-use leasehold_node_core::placement::Successor;
+use leasehold_node_core::placement::{FailoverPreview, Successor};
 use leasehold_node_core::renewals::Liveness;
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::state::{Absence, EVENTS, Lease, Member, State};
@@ -145,10 +145,18 @@ impl Presence {
         .count()
     }
 
+    /// Whether both directors of a pair can count on the spare vote. Only the leader knows.
+    pub(crate) fn is_armed(&self, preview: Option<&FailoverPreview>) -> bool {
+        let findings = preview.and_then(|preview| preview.findings.as_ref());
+        self.no_quorum.is_none()
+            && self.state.is_armed()
+            && findings.is_some_and(|found| found.is_armed)
+    }
+
     /// Whether this member is cut off from enough voters for a quorum, which may be serving.
     pub(super) fn others_may_serve(&self) -> bool {
         let voters = self.no_quorum.as_ref().map(|lost| &lost.voters);
-        !self.liveness.has_quorum && voters.is_some_and(|all| all.silent.len() > all.voters / 2)
+        !self.liveness.has_quorum && voters.is_some_and(Voters::others_may_have_quorum)
     }
 
     /// Why no director serves this lease; `None` if it is served. A brief answer leaves out each

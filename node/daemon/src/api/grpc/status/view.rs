@@ -7,6 +7,7 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::service::Health;
 use leasehold_dataplane::vrrp::wire::Reason;
 use leasehold_model::{Code, Down, Eligibility, GroupId, Instance, NodeId, Role, Tag};
+use leasehold_node_config::cluster_file::ArbiterSetting;
 use leasehold_node_core::events::{NoQuorum, Outbox};
 use leasehold_node_core::leader::PlacementInput;
 use leasehold_node_core::member::OpenLeases;
@@ -59,6 +60,7 @@ pub(crate) struct View {
     pub(crate) vrrp: watch::Receiver<VrrpView>,
     pub(crate) eligibility: watch::Receiver<Eligibility>,
     pub(crate) address: address::Handle,
+    pub(crate) arbiter: Option<watch::Receiver<Option<ArbiterSetting>>>,
 }
 
 impl View {
@@ -146,6 +148,7 @@ impl View {
         let last_leader = last_leader.map(|member| member.name.clone());
         status::Cluster {
             applied: state.applied,
+            armed: presence.is_armed(outlook),
             id: state.cluster.clone(),
             leader: last_leader.clone().filter(|_| self.raft.has_leader()),
             last_leader,
