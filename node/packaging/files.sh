@@ -16,6 +16,7 @@ put_output() {
 }
 
 install -D "$2" "$root/usr/bin/leasehold"
+install -D node/packaging/leasehold-arbiter "$root/usr/libexec/leasehold-arbiter"
 put node/systemd/leasehold.service usr/lib/systemd/system/leasehold.service
 put node/systemd/leasehold-witness@.service usr/lib/systemd/system/leasehold-witness@.service
 install -d "$root/etc/leasehold"
