@@ -24,7 +24,7 @@ use crate::Sources;
 pub use dns::DnsError;
 pub use http::{HttpError, HttpFault};
 pub use smtp::SmtpError;
-pub use tls::{TlsFault, system_tls_connector};
+pub use tls::{TlsFault, tls_connector};
 pub use udp::UdpError;
 
 /// Why a real server failed a check, or could not be probed.

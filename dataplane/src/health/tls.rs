@@ -197,12 +197,12 @@ fn shared(key: &Key) -> io::Result<Arc<ClientConfig>> {
     Ok(config)
 }
 
-/// A client for HTTP/1 that trusts this machine's certificate authorities. Reads files.
+/// A client for HTTP/1 with the given `trust`. Reads files.
 ///
 /// # Errors
-/// If the machine has no CA certificates.
-pub fn system_tls_connector() -> io::Result<TlsConnector> {
-    let key = Key { trust: Trust::System, http2: false, sends_name: true, client: None };
+/// If there are no CA certificates.
+pub fn tls_connector(trust: Trust) -> io::Result<TlsConnector> {
+    let key = Key { trust, http2: false, sends_name: true, client: None };
     Ok(Arc::new(build_config(&key)?).into())
 }
 

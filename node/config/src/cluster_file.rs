@@ -1,6 +1,7 @@
 //! The cluster file: a `[cluster]` section that lists the members, and optionally the
 //! configuration in the same file.
 
+mod arbiter;
 mod rewrite;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Diagnostic, Place, document};
 
+pub use arbiter::{ArbiterSetting, S3Setting};
 pub use rewrite::rewrite;
 
 const DEFAULT_PORT: u16 = 7400;
@@ -31,6 +33,7 @@ pub struct ClusterSection {
     /// A profile, `auto` or a ttl.
     pub timing: Option<String>,
     pub quorum: Option<QuorumSetting>,
+    pub arbiter: Option<ArbiterSetting>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,7 +66,8 @@ impl ClusterSection {
     /// Each table that has a key, followed by an empty line.
     #[must_use]
     pub fn to_toml(&self) -> String {
-        let Self { directors, witnesses, secret_file, profile, timing, quorum } = self.clone();
+        let Self { directors, witnesses, secret_file, profile, timing, quorum, arbiter } =
+            self.clone();
         let quorum = quorum.map(|quorum| quorum.to_string());
         let own = [
             ("secret_file", secret_file),
@@ -73,8 +77,12 @@ impl ClusterSection {
         ];
         let own =
             own.into_iter().filter_map(|(key, value)| Some((key.to_owned(), value?))).collect();
-        let tables =
-            [("cluster", own), ("cluster.directors", directors), ("cluster.witnesses", witnesses)];
+        let tables = [
+            ("cluster", own),
+            ("cluster.directors", directors),
+            ("cluster.witnesses", witnesses),
+            ("cluster.arbiter", arbiter.map(|arbiter| arbiter.keys()).unwrap_or_default()),
+        ];
         let tables = tables.into_iter().filter(|(_, keys)| !keys.is_empty());
         tables
             .map(|(name, keys)| {

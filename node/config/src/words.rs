@@ -1,5 +1,8 @@
 //! Splits the command of a script into arguments.
 
+const OPERATORS: [&str; 10] =
+    ["|", "||", "&&", "<", ">", ">>", "2>&1", ">/dev/null", "2>/dev/null", "&>/dev/null"];
+
 /// Why a command can't be split.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WordsError {
@@ -60,6 +63,11 @@ pub fn split(command: &str) -> Result<Vec<String>, WordsError> {
         return Err(WordsError::Empty);
     }
     Ok(words)
+}
+
+/// The first word that only a shell would understand.
+pub(crate) fn shell_operator(words: &[String]) -> Option<&String> {
+    words.iter().find(|word| OPERATORS.contains(&word.as_str()))
 }
 
 /// Reads the words that turn a setting on or off.

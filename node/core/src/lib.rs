@@ -4,6 +4,7 @@
 //! arguments, and results are return values.
 
 pub mod alerts;
+pub mod arbiter;
 pub mod bootstrap;
 pub mod carry_over;
 pub mod catch_up;

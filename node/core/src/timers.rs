@@ -153,6 +153,11 @@ pub const ARBITER_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The time for a call to the arbiter. A slower arbiter counts as failing.
 pub const ARBITER_CALL_WITHIN: Duration = Duration::from_secs(3);
 
+/// How often a director checks that its arbiter still takes writes, and the pauses after failed checks.
+pub const ARBITER_CHECK_INTERVAL: Duration = Duration::from_secs(180);
+pub const ARBITER_CHECK_RETRY: Backoff =
+    Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
+
 /// The time for a claim, which is worth waiting for, and the pauses before further claims.
 pub const CLAIM_WITHIN: Duration = Duration::from_secs(15);
 pub const CLAIM_RETRY: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(2));

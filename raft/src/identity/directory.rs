@@ -10,6 +10,7 @@
 //! last-match.json  what the cluster file held when it last matched the cluster
 //! alerts.json      the alerts that the cluster's log does not have yet
 //! attachments.json  the cloud addresses that were last seen on this director
+//! arbiter.json   a digest of the arbiter's setting that has passed the test
 //! outages.json   when the running outages began
 //! store/         Raft's log, vote and snapshots
 //! lock           flock; holds the id of the process that uses the directory
@@ -171,6 +172,7 @@ impl Directory {
             SavedFile::ATTACHMENTS.name,
             SavedFile::OUTAGES.name,
             SavedFile::ALERTS.name,
+            SavedFile::ARBITER.name,
             HOSTS,
             SETTINGS,
             CA,

@@ -19,6 +19,7 @@ pub struct SavedFile {
 
 impl SavedFile {
     pub const ALERTS: Self = Self { name: "alerts.json", is_synced: true };
+    pub const ARBITER: Self = Self { name: "arbiter.json", is_synced: true };
     pub const ATTACHMENTS: Self = Self { name: "attachments.json", is_synced: true };
     /// It is written during a failover, when the log needs the disk.
     pub const OUTAGES: Self = Self { name: "outages.json", is_synced: false };

@@ -4,7 +4,7 @@ use super::*;
 
 const FILE: &str = r#"
 # The password was S3comment.
-cluster = { directors.ds1 = "192.0.2.1", secret = "S3cluster" }
+cluster = { directors.ds1 = "192.0.2.1", secret = "S3cluster", arbiter.command = "x S3arbiter" }
 [global.alerts]
 webhook = ["http://S3host.example/S3webhook"]
 script_environment = ["HOME", "KEY: S3colon", "PGPASSWORD=S3 p@ss"]

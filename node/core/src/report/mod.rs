@@ -2,7 +2,8 @@
 //! turns them into conditions.
 //!
 //! Each code belongs to one kind of fact, and a fact replaces all conditions with its codes. So no
-//! thread can undo what another thread has reported.
+//! thread can undo what another thread has reported. The two facts about the arbiter share their codes,
+//! so the latest of each is kept.
 //!
 //! The other types here decide what to probe and when. The threads only run the probes.
 
@@ -32,8 +33,8 @@ pub use obstacles::{Machine, obstacles};
 pub use real_servers::RealServerSummary;
 pub use service_failures::ServiceFailures;
 
-const ARBITER_CODES: [Code; 2] = [Code::ArbiterFailing, Code::SpareVoteLost];
-const ARBITER_TEST_CODES: [Code; 2] = [Code::ArbiterUnfit, Code::ArbiterUntested];
+const ARBITER_CODES: [Code; 4] =
+    [Code::ArbiterFailing, Code::SpareVoteLost, Code::ArbiterUnfit, Code::ArbiterUntested];
 
 /// The maximum number of a machine's own addresses in a report.
 pub const OWN_ADDRESSES_MAX: usize = 32;
@@ -142,6 +143,8 @@ pub struct ReportWriter {
     awaited: Revision,
     /// When each instance's services were last reported as late.
     reported_late: BTreeMap<String, BootNanos>,
+    arbiter_calls: Option<Condition>,
+    arbiter_test: Option<Condition>,
 }
 
 impl ReportWriter {
@@ -203,8 +206,8 @@ impl ReportWriter {
             Fact::DiskFull(why) => self.replace_of_member(Code::DiskFull, why),
             Fact::AddressLost(why) => self.replace_of_member(Code::AddressLost, why),
             Fact::FileNotApplied(found) => self.replace_found(&[Code::FileNotApplied], found),
-            Fact::Arbiter(found) => self.replace_found(&ARBITER_CODES, found),
-            Fact::ArbiterTest(found) => self.replace_found(&ARBITER_TEST_CODES, found),
+            Fact::Arbiter(found) => self.handle_arbiter(found, self.arbiter_test.clone()),
+            Fact::ArbiterTest(found) => self.handle_arbiter(self.arbiter_calls.clone(), found),
             Fact::ClusterFile(why) => self.replace_of_member(Code::ClusterFile, why),
             Fact::Secret { fingerprint, fault } => {
                 let codes = [Code::WitnessSecret, Code::SecretsDiffer];
@@ -295,6 +298,14 @@ impl ReportWriter {
     ) -> Update {
         let condition = |(subject, why)| (None, Condition::new(code, why).about(subject));
         self.replace(&[code], all.into_iter().map(condition))
+    }
+
+    /// A fault that the test has found also explains why other calls fail.
+    fn handle_arbiter(&mut self, calls: Option<Condition>, test: Option<Condition>) -> Update {
+        (self.arbiter_calls, self.arbiter_test) = (calls.clone(), test.clone());
+        let has_fault = test.as_ref().is_some_and(|test| test.code != Code::ArbiterUntested);
+        let calls = calls.filter(|calls| !has_fault || calls.code != Code::ArbiterFailing);
+        self.replace(&ARBITER_CODES, calls.into_iter().chain(test).map(|found| (None, found)))
     }
 
     fn replace_of_member(&mut self, code: Code, why: Option<impl Into<Problem>>) -> Update {

@@ -13,7 +13,8 @@ use hyper::header::{self, HeaderValue};
 use hyper::{Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use leasehold_dataplane::Sources;
-use leasehold_dataplane::health::system_tls_connector;
+use leasehold_dataplane::health::tls_connector;
+use leasehold_model::Trust;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
@@ -152,5 +153,7 @@ async fn exchange(
 
 async fn tls() -> std::io::Result<&'static TlsConnector> {
     static CONNECTOR: OnceCell<TlsConnector> = OnceCell::const_new();
-    CONNECTOR.get_or_try_init(|| async { spawn_blocking(system_tls_connector).await? }).await
+    CONNECTOR
+        .get_or_try_init(|| async { spawn_blocking(|| tls_connector(Trust::System)).await? })
+        .await
 }

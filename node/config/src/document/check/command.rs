@@ -8,8 +8,6 @@ const SHELL: &str = "to use shell syntax, write /bin/bash -c '...'";
 
 /// Shell keywords and built-in commands, which can't be run as programs.
 const BUILT_IN: [&str; 10] = ["if", "for", "while", "[[", "!", "exit", "exec", "cd", "source", "."];
-const OPERATORS: [&str; 10] =
-    ["|", "||", "&&", "<", ">", ">>", "2>&1", ">/dev/null", "2>/dev/null", "&>/dev/null"];
 
 impl Check {
     pub(super) fn command(&mut self, command: &str) {
@@ -27,7 +25,7 @@ impl Check {
                 "track the service instead, with a script that exits with 1 when it fails",
             );
         }
-        let operator = words.iter().find(|word| OPERATORS.contains(&word.as_str()));
+        let operator = words::shell_operator(&words);
         // `</dev/tcp/HOST/PORT` is allowed because keepalived's sample files use it.
         if program.contains('/') && !program.starts_with('/') && !program.starts_with("</dev/tcp/")
         {
