@@ -15,6 +15,7 @@ mod lateness;
 mod lease_thread;
 pub mod migration;
 pub mod overload;
+pub mod pair;
 pub mod quorum;
 pub mod rates;
 pub mod removal;

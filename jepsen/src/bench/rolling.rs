@@ -70,25 +70,37 @@ impl fmt::Display for Row {
     }
 }
 
-/// Starts three directors with the binary `old`, and upgrades them to `new` one at a time. The
-/// holder then fails: a new director beside two old ones, an old one beside two new, and a new one.
+/// Starts the directors with the binary `old`, and upgrades them to `new` one at a time. The
+/// holder then fails: a new director beside two old ones, an old one beside two new, and a new one. A
+/// pair without an arbiter does not survive that, so its standby fails: an old one, and a new one.
 ///
 /// # Errors
 /// If a step fails, or the flows get no replies after it.
-pub fn run(old: &Path, new: &Path, ending: Ending, mut row: impl FnMut(&Row)) -> Result<()> {
+pub fn run(
+    old: &Path,
+    new: &Path,
+    ending: Ending,
+    directors: usize,
+    mut row: impl FnMut(&Row),
+) -> Result<()> {
     let unusable = |error| LabError::Argument(format!("{}: {error}", old.display()));
-    let mut cluster =
-        Cluster::with_flows(&Plan::as_shipped(old.canonicalize().map_err(unusable)?))?;
+    let plan = Plan { directors, ..Plan::as_shipped(old.canonicalize().map_err(unusable)?) };
+    let mut cluster = Cluster::with_flows(&plan)?;
     let step = match ending {
         Ending::Sigterm => "upgrade by SIGTERM",
         Ending::DrainKill => "upgrade by drain, SIGKILL",
     };
-    for (index, failing) in [(0, 0), (1, 2), (2, 1)] {
+    let (fault, turns): (_, &[_]) = if directors == 2 {
+        ("its standby's power lost", &[(0, 0, 1), (1, 1, 0)])
+    } else {
+        ("power lost", &[(0, 0, 0), (1, 2, 2), (2, 1, 1)])
+    };
+    for &(index, holder, failing) in turns {
         row(&observe(&mut cluster, index, step, |cluster, observer| {
             upgrade(cluster, observer, index, new, ending)
         })?);
-        let step = format!("power lost, {} of 3 upgraded", index + 1);
-        row(&observe(&mut cluster, failing, &step, |cluster, observer| {
+        let step = format!("{fault}, {} of {directors} upgraded", index + 1);
+        row(&observe(&mut cluster, holder, &step, |cluster, observer| {
             fail_over(cluster, observer, failing)
         })?);
     }
@@ -173,11 +185,21 @@ fn upgrade(
 }
 
 fn fail_over(cluster: &mut Cluster, observer: &Observer, index: usize) -> Result<u64> {
+    let is_pair = cluster.nodes().len() == 2;
+    if is_pair {
+        // The `move` of an older version returns before the vote has followed.
+        wait_out(AFTERMATH)?;
+    }
     Fault::PowerLoss.inject(cluster, FLOWS_INSTANCE, index)?;
     let ended_ns = now_ns();
     cluster.switch_off(index)?;
     cluster.mark_down(index);
-    observer.wait_for_other(FLOWS_VIPS[0], cluster.nodes()[index].port.mac, SOON)?;
+    if is_pair {
+        // A pair with a static quorum is down meanwhile, which the row shows.
+        wait_out(AFTERMATH)?;
+    } else {
+        observer.wait_for_other(FLOWS_VIPS[0], cluster.nodes()[index].port.mac, SOON)?;
+    }
     cluster.lan.heal_all()?;
     // Taking the link down has removed the host's IPv6 address.
     let Port { interface, v6, .. } = &cluster.nodes()[index].port;

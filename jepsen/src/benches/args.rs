@@ -4,8 +4,9 @@ use std::path::PathBuf;
 
 use clap::{Subcommand, ValueEnum};
 use leasehold_jepsen::bench::balancing::{Change, Kind as Forwarding};
-use leasehold_jepsen::bench::{checks, migration, overload, removal, rolling};
+use leasehold_jepsen::bench::{checks, migration, overload, pair, removal, rolling};
 use leasehold_lab::cluster::Fault;
+use leasehold_lab::peers::arbiter::Store;
 
 #[derive(Clone, Copy, ValueEnum)]
 pub(crate) enum Profile {
@@ -48,6 +49,8 @@ pub(crate) enum Bench {
         #[arg(long, value_parser = fault_named)]
         fault: Vec<Fault>,
     },
+    /// Measure the faults of a pair with an arbiter, beside keepalived
+    Pair(Pair),
     /// Measure outages with short ttls, a second network, a distant witness and faults of the leader
     Renewals {
         #[arg(long, default_value_t = 10)]
@@ -122,6 +125,9 @@ pub(crate) enum Bench {
         /// How to stop the old daemons; each method is tested on a new cluster
         #[arg(long, value_enum, value_delimiter = ',', default_value = "sigterm,drain-kill")]
         ending: Vec<rolling::Ending>,
+        /// 3, or 2 for a pair
+        #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=3))]
+        directors: u8,
     },
     /// Count moves and measure outages while the holder is overloaded, compared with keepalived
     Overload {
@@ -189,6 +195,21 @@ pub(crate) enum Bench {
         #[arg(long, default_value_t = 50)]
         rounds: usize,
     },
+}
+
+#[derive(clap::Args)]
+pub(crate) struct Pair {
+    /// `ssh` or `s3`
+    #[arg(long)]
+    pub(super) arbiter: Store,
+    #[arg(long, default_value_t = 3)]
+    pub(super) runs: usize,
+    /// Inject only these faults, comma-separated
+    #[arg(long, value_enum, value_delimiter = ',')]
+    pub(super) fault: Vec<pair::Case>,
+    /// Write the daemons' logs into this existing directory
+    #[arg(long, value_name = "DIR")]
+    pub(super) logs: Option<PathBuf>,
 }
 
 /// The options of `bench narrow`. Each combination of their values gives one row.

@@ -5,17 +5,18 @@ mod args;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use clap::ValueEnum;
 use leasehold_jepsen::bench::balancing::{Change, LoadResults as Served, Site};
 use leasehold_jepsen::bench::writes::{changes, narrow, upgrade};
 use leasehold_jepsen::bench::{
     adverts, checks, convergence, crowd, durability, failover, headline, idle, interfaces,
-    migration, overload, quorum, rates, removal, renewals, rolling, spread, steady, writes,
+    migration, overload, pair, quorum, rates, removal, renewals, rolling, spread, steady, writes,
 };
 use leasehold_lab::cluster::Fault;
 use leasehold_lab::{LabError, find_binary};
 
 pub(super) use args::Bench;
-use args::{Balancing, Narrow, Profile};
+use args::{Balancing, Narrow, Pair, Profile};
 
 /// Runs a benchmark. Returns true if no guarantee was violated.
 pub(super) fn run(bench: Bench) -> Result<bool, LabError> {
@@ -26,6 +27,7 @@ pub(super) fn run(bench: Bench) -> Result<bool, LabError> {
             let faults = if fault.is_empty() { &Fault::ALL[..] } else { &fault };
             print_failover(binary, profile.name(), faults, runs, keepalived)
         }
+        Bench::Pair(args) => print_pair(binary, args),
         Bench::Renewals { runs, leader_faults } => {
             println!("{}", renewals::HEAD);
             renewals::run(&binary, runs, leader_faults, |row| println!("{row}"))
@@ -39,7 +41,9 @@ pub(super) fn run(bench: Bench) -> Result<bool, LabError> {
         }
         Bench::Narrow(args) => print_narrow(&binary, args),
         Bench::Upgrade { from } => upgrade_under_load(&from, &binary),
-        Bench::RollingUpgrade { from, ending } => upgrade_under_flows(&from, &binary, &ending),
+        Bench::RollingUpgrade { from, ending, directors } => {
+            upgrade_under_flows(&from, &binary, &ending, directors.into())
+        }
         Bench::Quorum { runs } => print_quorum(&binary, runs),
         Bench::Durability { rounds, changes } => {
             let tally = durability::run(binary, rounds, changes, |round, so_far| {
@@ -93,6 +97,19 @@ fn print_headline(binary: PathBuf, runs: usize) -> Result<bool, LabError> {
     let (kind, span) = (checks::Kind::Tcp, Duration::from_secs(30));
     let plan = checks::Plan { kind, numbers: vec![10_000], span, one_core: false, held: false };
     Ok(print_checks(binary, plan)? && is_exclusive)
+}
+
+fn print_pair(binary: PathBuf, args: Pair) -> Result<bool, LabError> {
+    let cases = if args.fault.is_empty() { pair::Case::value_variants() } else { &args.fault[..] };
+    let mut site = pair::Site::start(binary, args.arbiter, args.logs)?;
+    println!("{}", pair::Row::HEAD);
+    let mut good = true;
+    for case in cases {
+        let row = site.row(*case, args.runs)?;
+        good &= row.is_good();
+        println!("{row}");
+    }
+    Ok(good)
 }
 
 fn print_overload(binary: &Path, loads: &[overload::Load], seconds: u64) -> Result<bool, LabError> {
@@ -150,11 +167,12 @@ fn upgrade_under_flows(
     old: &Path,
     new: &Path,
     endings: &[rolling::Ending],
+    directors: usize,
 ) -> Result<bool, LabError> {
     println!("{}", rolling::Row::HEAD);
     let mut good = true;
     for ending in endings {
-        rolling::run(old, new, *ending, |row| {
+        rolling::run(old, new, *ending, directors, |row| {
             good &= row.is_good();
             println!("{row}");
         })?;
