@@ -10,6 +10,7 @@ use leasehold_jepsen::nemesis::Kind;
 use leasehold_jepsen::run::{
     DiskKind, KEEPALIVED_KINDS, Peer, Profile, Report, Settings, run_pair,
 };
+use leasehold_lab::peers::arbiter::Store;
 use leasehold_lab::{LabError, find_binary, now_ns};
 
 #[derive(clap::Args)]
@@ -29,6 +30,9 @@ pub(super) struct Chaos {
     /// Add a witness to the cluster
     #[arg(long)]
     witness: bool,
+    /// Give a pair an arbiter: `ssh` or `s3`
+    #[arg(long, conflicts_with_all = ["witness", "keepalived"])]
+    arbiter: Option<Store>,
     #[arg(long, value_enum, default_value = "default")]
     profile: Profile,
     /// Inject only these kinds of fault, comma-separated
@@ -55,7 +59,11 @@ pub(super) struct Chaos {
 pub(super) fn run(args: Chaos) -> Result<OverallVerdict, LabError> {
     let few = args.as_a_pair || args.keepalived.is_some();
     let members = usize::from(args.directors) + usize::from(args.witness);
-    let all = if few { KEEPALIVED_KINDS.to_vec() } else { Kind::for_members(members) };
+    let all = if few {
+        KEEPALIVED_KINDS.to_vec()
+    } else {
+        Kind::for_members(members, args.arbiter.is_some())
+    };
     let kinds = if args.nemesis.is_empty() { all } else { args.nemesis };
     let settings = Settings {
         binary: if args.keepalived.is_some() { PathBuf::new() } else { find_binary()? },
@@ -64,6 +72,7 @@ pub(super) fn run(args: Chaos) -> Result<OverallVerdict, LabError> {
         seconds: args.seconds,
         directors: args.directors.into(),
         witness: args.witness,
+        arbiter: args.arbiter,
         profile: args.profile,
         kinds,
         rounds: args.rounds.map(usize::from),

@@ -9,7 +9,8 @@
 //! reply arrived before the heal began.
 //!
 //! In a pair, either director may have the only vote. The vote can't move while the two are apart, so
-//! only one of them may reply in that time.
+//! only one of them may reply in that time. A spare vote has one winner, so the same holds for an armed
+//! pair. If the arbiter is out of reach too, neither may reply.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -91,7 +92,11 @@ fn must_be_silent(run: &Run, holder: &str, spans: &[Span]) -> Vec<Range<Nanos>> 
     }
     let without = |voters: Vec<String>| without_quorum(holder, spans, &[(0, vec![voters])]);
     let mut apart = without(setup.voters.clone());
-    apart.retain(|period| other_has_the_vote(run, holder, period));
+    let nobody_wins = |period: &Range<Nanos>| {
+        let without_spare = spans.iter().filter(|span| span.fault.effect.spare_out_of_reach);
+        without_spare.filter_map(|span| span.certain.as_ref()).any(|during| during == period)
+    };
+    apart.retain(|period| nobody_wins(period) || other_has_the_vote(run, holder, period));
     let mut down = without(vec![holder.to_owned()]);
     down.retain(|period| !apart.iter().any(|longer| longer.contains(&period.start)));
     [apart, down].concat()
@@ -288,6 +293,8 @@ mod tests {
         assert_eq!(of(&cut, &takeover(LAST)).verdict, Verdict::Valid);
         assert_eq!(violations(&of(&cut, &takeover(LAST + 100 * MS))).len(), 2);
         assert_eq!(violations(&of(&down, &[reign(1, CUT, HEAL)])).len(), 1);
+        let without_spare = Effect { spare_out_of_reach: true, ..cut };
+        assert_eq!(violations(&of(&without_spare, &[reign(1, CUT, HEAL)])).len(), 1);
     }
 
     #[test]

@@ -53,6 +53,9 @@ pub struct Effect {
     /// Nodes that `recover` has made the only voter of their cluster.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recovered: Vec<String>,
+    /// A pair was armed when it lost its arbiter, so neither director is a quorum alone.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub spare_out_of_reach: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fork: Option<Fork>,
 }

@@ -7,12 +7,14 @@
 mod active;
 mod acts;
 mod address_moved;
+mod arbiter;
 mod client_checks;
 mod disk;
 mod edits;
 mod firewall;
 mod kernel;
 mod late_answers;
+mod length;
 mod machine;
 mod membership;
 mod network;
@@ -114,6 +116,15 @@ pub enum Kind {
     Drill,
     CheckEverywhere,
     CheckClosedStandby,
+    ArbiterSlow,
+    ArbiterLate,
+    ArbiterAway,
+    ArbiterWiped,
+    ArmedReboot,
+    ArmedKill,
+    ArmedFreeze,
+    ArmedArbiter,
+    ArmedApart,
 }
 
 impl Kind {
@@ -121,11 +132,28 @@ impl Kind {
     pub const OF_A_PAIR: [Kind; 4] =
         [Kind::PairStopVoter, Kind::PairStopStandby, Kind::PairKillStandby, Kind::PairCut];
 
+    /// The further faults under which an armed pair must keep serving.
+    pub const OF_AN_ARMED_PAIR: [Kind; 4] =
+        [Kind::ArmedReboot, Kind::ArmedKill, Kind::ArmedFreeze, Kind::ArmedArbiter];
+
+    const OF_AN_ARBITER: [Kind; 4] =
+        [Kind::ArbiterSlow, Kind::ArbiterLate, Kind::ArbiterAway, Kind::ArbiterWiped];
+
     /// The kinds that apply to a cluster with this many members.
     #[must_use]
-    pub fn for_members(members: usize) -> Vec<Kind> {
-        let left_out: &[Kind] =
-            if members == 2 { &[Kind::PartitionBridge, Kind::OffInTurn] } else { &Kind::OF_A_PAIR };
+    pub fn for_members(members: usize, has_arbiter: bool) -> Vec<Kind> {
+        let mut left_out = if members == 2 {
+            vec![Kind::PartitionBridge, Kind::OffInTurn]
+        } else {
+            Kind::OF_A_PAIR.to_vec()
+        };
+        if has_arbiter {
+            // The peer of the restored director wins the spare vote, so there is no fork.
+            left_out.push(Kind::LongFork);
+        } else {
+            left_out.extend([Kind::OF_AN_ARMED_PAIR, Kind::OF_AN_ARBITER].concat());
+            left_out.push(Kind::ArmedApart);
+        }
         Kind::all().iter().copied().filter(|kind| !left_out.contains(kind)).collect()
     }
 
@@ -149,6 +177,7 @@ impl Kind {
     /// - An address moves between groups in time only if the cluster is healthy.
     /// - The outage under a firewall or in a pair is judged only while no other fault could explain it.
     #[must_use]
+    #[expect(clippy::too_many_lines, reason = "a table of all kinds")]
     pub fn is_exclusive(self) -> bool {
         match self {
             Kind::Rejoin
@@ -178,7 +207,12 @@ impl Kind {
             | Kind::Copy
             | Kind::Drill
             | Kind::CheckEverywhere
-            | Kind::CheckClosedStandby => true,
+            | Kind::CheckClosedStandby
+            | Kind::ArmedReboot
+            | Kind::ArmedKill
+            | Kind::ArmedFreeze
+            | Kind::ArmedArbiter
+            | Kind::ArmedApart => true,
             Kind::KillDaemon
             | Kind::KillGuard
             | Kind::KillBoth
@@ -216,89 +250,16 @@ impl Kind {
             | Kind::Reload
             | Kind::Confirmed
             | Kind::Unconfirmed
-            | Kind::Pause => false,
+            | Kind::Pause
+            | Kind::ArbiterSlow
+            | Kind::ArbiterLate
+            | Kind::ArbiterAway
+            | Kind::ArbiterWiped => false,
         }
     }
 
-    /// Draws the fault's duration.
-    fn length(self, random: &mut Random, site: &Site) -> Duration {
-        let ttl = site.ttl;
-        let seconds = Duration::from_secs;
-        let (least, most) = match self {
-            // This range covers three events: the lease expires, the lease is granted again, and
-            // the guard times out.
-            Kind::StopDaemon | Kind::StopGuard | Kind::StopBoth | Kind::StopAll => {
-                (ttl / 5, ttl * 3)
-            }
-            Kind::KillDaemon
-            | Kind::KillGuard
-            | Kind::KillBoth
-            | Kind::KillAll
-            | Kind::Restart
-            | Kind::TornWrite
-            | Kind::Reboot => (ttl / 10, ttl * 4),
-            Kind::PartitionHalves
-            | Kind::PartitionOut
-            | Kind::PartitionIn
-            | Kind::PartitionBridge
-            | Kind::IsolateHolder
-            | Kind::IsolateLeader => (ttl / 5, ttl * 5),
-            // Long enough for the holder's lease to expire, and for a new lease to start.
-            Kind::LateAnswers => (ttl * 3, ttl * 5),
-            // Longer than the allowed outage. Otherwise the heal would hide an outage that never
-            // ends.
-            Kind::FirewallLeader => {
-                let allowed = firewall_outage_max(ttl);
-                (allowed + ttl * 3, allowed + ttl * 4)
-            }
-            Kind::PairStopVoter | Kind::PairStopStandby | Kind::PairKillStandby | Kind::PairCut => {
-                (pair_outage_max(ttl) + ttl * 6, pair_outage_max(ttl) + ttl * 8)
-            }
-            // Allow extra time for two configuration changes.
-            Kind::AddressMoved => (ttl * 3 + seconds(1), ttl * 4 + seconds(2)),
-            Kind::Flapping | Kind::LinkFlap | Kind::SinglePath => (ttl, ttl * 6),
-            Kind::Loss
-            | Kind::Delay
-            | Kind::Duplication
-            | Kind::RateLimit
-            | Kind::LossBursts
-            | Kind::FsyncSlow
-            | Kind::CpuStarved => (seconds(1), seconds(6)),
-            Kind::DiskFull
-            | Kind::DiskStall
-            | Kind::FsyncFailing
-            | Kind::ReadFailing
-            | Kind::MemoryPressure => (ttl / 5, ttl * 4),
-            // Long enough for another director to hold the VIP for a while.
-            Kind::CleanStop => (ttl * 2 + seconds(1), ttl * 4 + seconds(2)),
-            Kind::ProgramAhead => {
-                (FENCE_RESTORED_WITHIN + ttl * 3, FENCE_RESTORED_WITHIN + ttl * 5)
-            }
-            Kind::FenceDetached => (FENCE_RESTORED_WITHIN, seconds(3)),
-            Kind::AddressRemoved | Kind::Churn | Kind::Move => (seconds(1), seconds(3)),
-            Kind::Drain | Kind::Demote | Kind::Rejoin => (seconds(1), seconds(4)),
-            Kind::Shutdown | Kind::OffInTurn | Kind::Wipe | Kind::Restore | Kind::Recover => {
-                (seconds(1), seconds(3))
-            }
-            // These last until their steps are done.
-            Kind::Reload
-            | Kind::Confirmed
-            | Kind::Unconfirmed
-            | Kind::LostMajority
-            | Kind::LongFork
-            | Kind::Overrule
-            | Kind::Copy
-            | Kind::Drill
-            | Kind::CheckEverywhere
-            | Kind::CheckClosedStandby => (ttl, ttl * 2),
-            Kind::Pause => (seconds(2), seconds(4)),
-            Kind::RollingRestart => (seconds(8), seconds(15)),
-            Kind::ClockJump => (ttl / 2, ttl * 3),
-        };
-        random.between(least, most)
-    }
-
     /// Creates the fault, making all its random choices.
+    #[expect(clippy::too_many_lines, reason = "a table of all kinds")]
     fn draw(self, random: &mut Random, site: &Site) -> Box<dyn Injector> {
         match self {
             Kind::KillDaemon => process::kill(Part::Daemon, random, site),
@@ -367,6 +328,17 @@ impl Kind {
             Kind::Confirmed => edits::confirmed(random, site),
             Kind::Unconfirmed => edits::unconfirmed(random, site),
             Kind::AddressMoved => address_moved::address(random, site),
+            Kind::ArbiterSlow => arbiter::slow(random, site),
+            Kind::ArbiterLate => arbiter::fault(arbiter::Trouble::Late),
+            Kind::ArbiterAway => arbiter::away(random),
+            Kind::ArbiterWiped => arbiter::fault(arbiter::Trouble::Wiped),
+            Kind::ArmedReboot => pair::armed(disk::reboot(random, site)),
+            Kind::ArmedKill => pair::armed(process::kill(Part::with_daemon(random), random, site)),
+            Kind::ArmedFreeze => {
+                pair::armed(process::stop(Part::with_daemon(random), random, site))
+            }
+            Kind::ArmedArbiter => pair::armed(arbiter::any(random, site)),
+            Kind::ArmedApart => arbiter::all_apart(),
         }
     }
 }

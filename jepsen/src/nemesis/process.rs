@@ -21,6 +21,10 @@ pub(super) enum Part {
 }
 
 impl Part {
+    pub(super) fn with_daemon(random: &mut Random) -> Part {
+        random.pick(&[Part::Daemon, Part::Both])
+    }
+
     fn pids(self, daemon: &Process) -> Vec<i32> {
         // For keepalived, the VRRP child process takes the role of the guard. The child has the
         // same command line as its parent.

@@ -59,7 +59,17 @@ impl Generator {
                 self.kinds.iter().copied().filter(|kind| !kind.is_exclusive()).collect();
             kinds.extend((0..extra_faults).map(|_| self.random.pick(&combinable)));
         }
-        let faults = (0..).zip(kinds).map(|(nth, kind)| self.plan(nth, kind)).collect();
+        let mut faults: Vec<_> = (0..).zip(kinds).map(|(nth, kind)| self.plan(nth, kind)).collect();
+        // The arbiter matters only beside another fault, so it joins them more often than by chance.
+        let mut of_arbiter = Kind::OF_AN_ARBITER.to_vec();
+        of_arbiter.retain(|kind| self.kinds.contains(kind));
+        let has_room = !first.is_exclusive()
+            && faults.len() < 3
+            && !faults.iter().any(|fault| of_arbiter.contains(&fault.kind));
+        if has_room && !of_arbiter.is_empty() && self.random.chance(40) {
+            let kind = self.random.pick(&of_arbiter);
+            faults.push(self.plan(0, kind));
+        }
         let ttl = self.site.ttl;
         // Half of the steps start after a short pause, before the cluster has recovered.
         let quiet = if self.random.chance(50) {

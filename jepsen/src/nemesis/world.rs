@@ -23,6 +23,9 @@ const ANSWER_WITHIN: Duration = Duration::from_millis(1500);
 /// How long a guard may take to clean up after its daemon has exited.
 const GUARD_WITHIN: Duration = Duration::from_secs(3);
 
+/// It allows for the longest pause between two armings, and for the test of the arbiter.
+const ARMED_WITHIN: Duration = Duration::from_secs(120);
+
 /// The member that a fault is aimed at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
@@ -85,6 +88,9 @@ pub struct World {
     pub(super) stopped: Vec<i32>,
     /// Whether a reload or a change that needs confirming is under way.
     pub(super) is_editing: bool,
+    pub(super) is_arbiter_faulty: bool,
+    /// When the arbiter's last fault ended.
+    pub(super) arbiter_healed: Option<Instant>,
     /// For each member, how many faults keep its daemon from running.
     held: BTreeMap<usize, usize>,
     /// For each directed path, how many faults cut it.
@@ -116,6 +122,8 @@ impl World {
             ways_out: Vec::new(),
             stopped: Vec::new(),
             is_editing: false,
+            is_arbiter_faulty: false,
+            arbiter_healed: None,
             held: BTreeMap::new(),
             cuts: BTreeMap::new(),
         }
@@ -149,6 +157,19 @@ impl World {
         }
         self.wait_for_a_change()?;
         self.observer.as_ref().map_or(Ok(()), |observer| observer.wait_for_all(SOON))
+    }
+
+    /// Returns at once if the cluster has no arbiter.
+    ///
+    /// # Errors
+    /// If the pair does not arm in time.
+    pub fn wait_until_armed(&mut self) -> Result<(), LabError> {
+        if self.cluster.arbiter().is_err() {
+            return Ok(());
+        }
+        until("the pair to arm", ARMED_WITHIN, || {
+            self.run_pending_commands().ok().filter(|()| self.cluster.is_armed())
+        })
     }
 
     pub(super) fn restart_all_down(&mut self) -> Result<(), LabError> {

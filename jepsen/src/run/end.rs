@@ -9,7 +9,7 @@ use leasehold_lab::cluster::MemberCli;
 use leasehold_lab::{LabError, Observation, now_ns, until};
 use serde_json::Value;
 
-use super::testbed::{Collected, Testbed};
+use super::testbed::{Collected, LOGS, Testbed};
 use super::{Report, Settings, events, fence};
 use crate::check::{self, Judged, Run, Verdict};
 use crate::history::{
@@ -41,7 +41,8 @@ pub(super) fn wait_for_recovery(world: &mut World) -> Recovery {
         if !world.wait_for_way_out(WayOut::after("the last heal"), &[]) {
             return Err(LabError::Argument("the VIPs did not return".to_owned()));
         }
-        world.settle(REST_WITHIN)
+        world.settle(REST_WITHIN)?;
+        world.wait_until_armed()
     });
     Recovery(settled.map(|()| begun.elapsed()).map_err(|error| error.to_string()))
 }
@@ -179,6 +180,7 @@ pub(super) fn judge(
     let mut report = Report::new(settings, &testbed.folder, active, &history, rest.0);
     report.failures.extend(seen.failures.iter().map(ToString::to_string));
     let end = last.map_err(|error| report.failures.push(error.to_string())).ok();
+    report.wins = settings.arbiter.map(|_| count_wins(&testbed.folder.join(LOGS)));
     report.add_outages(&seen.observation);
     let (still, wandering) = split_off_wanderer(seen.observation, testbed.wanderer());
     let neighbours = BTreeMap::from([("client".to_owned(), still)]);
@@ -201,6 +203,16 @@ pub(super) fn judge(
         .and_then(|()| write(&testbed.folder, &run, &report))
         .map_err(|error| LabError::Argument(error.to_string()))?;
     Ok(report)
+}
+
+/// How often a daemon has begun to use a spare vote, by the logs in `folder`.
+fn count_wins(folder: &Path) -> usize {
+    let files = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let logs = files.filter_map(|file| std::fs::read(file.path()).ok());
+    logs.map(|log| {
+        String::from_utf8_lossy(&log).matches("this director has won the spare vote").count()
+    })
+    .sum()
 }
 
 /// Splits off the wandering VIP's record, since the checkers assume that a VIP has one group.

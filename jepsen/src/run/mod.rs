@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use leasehold_lab::peers::arbiter::Store;
 use leasehold_lab::{LabError, nanos, now_ns};
 
 use crate::history::Recorder;
@@ -41,6 +42,8 @@ pub struct Settings {
     pub seconds: u64,
     pub directors: usize,
     pub witness: bool,
+    /// Only for a pair.
+    pub arbiter: Option<Store>,
     pub profile: Profile,
     pub kinds: Vec<Kind>,
     /// Ends the run early, once every kind has begun a step this often.
@@ -75,6 +78,9 @@ impl Settings {
         if self.witness {
             words += " --witness";
         }
+        if let Some(store) = self.arbiter {
+            words += &format!(" --arbiter {}", store.name());
+        }
         if let Some(rounds) = self.rounds {
             words += &format!(" --rounds {rounds}");
         }
@@ -84,7 +90,7 @@ impl Settings {
         if self.disk == DiskKind::Ext4 {
             words += " --disk ext4";
         }
-        if self.kinds != Kind::for_members(self.members()) {
+        if self.kinds != Kind::for_members(self.members(), self.arbiter.is_some()) {
             let kinds: Vec<String> = self.kinds.iter().map(|kind| kind.name()).collect();
             words += &format!(" --nemesis {}", kinds.join(","));
         }
@@ -102,6 +108,9 @@ pub fn run(
     stop: &AtomicBool,
     mut progress: impl FnMut(&str),
 ) -> Result<Report, LabError> {
+    if settings.arbiter.is_some() && !settings.is_pair() {
+        return Err(LabError::Argument("only a pair has an arbiter; use --directors 2".to_owned()));
+    }
     let recorder = Arc::new(Recorder::new(HISTORY_MAX, now_ns));
     let mut testbed = Testbed::build(settings, &recorder)?;
     let mut world = testbed.world(settings, &recorder)?;
@@ -128,7 +137,11 @@ fn inject_faults(
     let over = || stop.load(Ordering::Relaxed) || now_ns() >= end_ns;
     let mut failed = Vec::new();
     let steps = settings.rounds.unwrap_or(usize::MAX).saturating_mul(settings.kinds.len());
-    for _ in (0..steps).take_while(|_| !over()) {
+    for nth in (0..steps).take_while(|_| !over()) {
+        // The steps follow each other too closely for a pair to arm.
+        if nth % 2 == 0 {
+            failed.extend(world.wait_until_armed().err());
+        }
         let step = generator.step();
         pass(step.quiet, &over);
         let begun_ns = now_ns();

@@ -50,6 +50,8 @@ pub struct Report {
     /// The worst wake-up delay of a normal-priority thread, in ms. The test machine may have added
     /// this much to an outage.
     pub late_ms: f64,
+    /// How often a director went on with the spare vote. `None` without an arbiter.
+    pub wins: Option<usize>,
     pub judged: Vec<(Checker, Judged)>,
     /// The one-answerer verdict for the VIP that moves between groups.
     pub wanderer: Option<Judged>,
@@ -96,6 +98,7 @@ impl Report {
             outages: BTreeMap::new(),
             longest_outage: None,
             late_ms: active.late_ns as f64 / 1e6,
+            wins: None,
             judged: Vec::new(),
             wanderer: None,
             failures: Vec::new(),
@@ -254,6 +257,9 @@ impl fmt::Display for Report {
         }
         self.write_longest_outage(f)?;
         writeln!(f, "\nscheduling delay on the test machine: up to {:.0} ms", self.late_ms)?;
+        if let Some(wins) = self.wins {
+            writeln!(f, "the spare vote was won {}", plural(wins, "time"))?;
+        }
         match &self.recovery {
             Ok(took) => writeln!(f, "recovered {:.1} s after the last heal", took.as_secs_f64())?,
             Err(why) => writeln!(f, "NOT recovered: {why}")?,

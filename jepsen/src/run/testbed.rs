@@ -174,7 +174,10 @@ impl Testbed {
             subnet6: Some("fd77::/64"),
             ..Plan::new(settings.binary.clone())
         };
-        let mut cluster = Cluster::start(&plan)?;
+        let mut cluster = match settings.arbiter {
+            Some(store) => Cluster::armed_pair(&plan, store)?,
+            None => Cluster::start(&plan)?,
+        };
         cluster.keep_flows(settings.directors, self.settled_vips())?;
         let back = Lan::new("back", "10.9.0.0/24", None)?;
         for (nth, node) in (11..).zip(&cluster.nodes()[..settings.directors]) {
@@ -321,7 +324,8 @@ impl Testbed {
         let ttl = settings.profile.ttl();
         // In a pair, `firewall-leader` strikes while the vote moves, so it has no limit.
         let after_fault_ns = if settings.is_pair() {
-            Kind::OF_A_PAIR.map(|kind| (kind.name(), nanos(pair_outage_max(ttl)))).into()
+            let kinds = Kind::OF_A_PAIR.into_iter().chain(Kind::OF_AN_ARMED_PAIR);
+            kinds.map(|kind| (kind.name(), nanos(pair_outage_max(ttl)))).collect()
         } else {
             [(Kind::FirewallLeader.name(), nanos(firewall_outage_max(ttl)))].into()
         };

@@ -80,6 +80,7 @@ fn settings(directors: usize, kinds: &[Kind]) -> Settings {
         seconds: 300,
         directors,
         witness: false,
+        arbiter: None,
         profile: Profile::Default,
         kinds: kinds.to_vec(),
         rounds: Some(1),

@@ -12,7 +12,7 @@ use super::spares::SecondCluster;
 use super::{entries, snapshot};
 use crate::check::YIELDS_WITHIN;
 use crate::history::{Fork, Outcome, WayOut};
-use crate::nemesis::{InjectionResult, Injector, Skipped, World, pair};
+use crate::nemesis::{InjectionResult, Injector, Skipped, World, arbiter, pair};
 
 type Done = Result<(), LabError>;
 
@@ -57,6 +57,7 @@ pub(super) enum Step {
     /// Parts the members that will lose a fork from the others. The clients call only the others.
     Fork(Vec<usize>),
     /// Switches off the members that `recover` will drop. Changes are made only on the other side.
+    /// An arbiter is cut off too, or the survivor would need no `recover`.
     Abandon(Vec<usize>),
     /// Notes that the sides of a fork can hear each other, once the losers' daemons run.
     Contact,
@@ -231,9 +232,11 @@ impl Act {
             }
             Step::Fork(ref losers) => self.begin_fork(losers, world),
             Step::Abandon(ref old) => {
+                arbiter::change_cuts(&[0, 1], Lan::cut, world)?;
                 self.part_with(old, old.iter().copied().map(Step::SwitchOff), world)
             }
             Step::Connect => {
+                arbiter::change_cuts(&[0, 1], Lan::uncut, world)?;
                 self.cut_off.drain(..).try_for_each(|member| change_cuts(member, Lan::uncut, world))
             }
             Step::Contact => self.note_contact(world),
