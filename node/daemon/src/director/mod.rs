@@ -1,5 +1,5 @@
 //! A director's work: holding leases, binding VIPs, load balancing, health checks and
-//! notifications. Each folder except `script` is one thread, or the guard process. The modules are
+//! notifications. Each folder is one thread, or the guard process. The modules are
 //! listed by rank, as explained in `lib.rs`.
 
 pub(crate) mod migration;
@@ -24,7 +24,6 @@ pub(crate) mod vrrp;
 pub(crate) mod adverts;
 pub(crate) mod holding;
 pub mod leftovers;
-pub(crate) mod script;
 
 mod hmac_keys;
 

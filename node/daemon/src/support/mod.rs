@@ -9,6 +9,7 @@ pub(crate) mod paced;
 pub mod panics;
 pub mod paths;
 pub mod priority;
+pub(crate) mod script;
 pub mod signals;
 pub mod status;
 pub mod sys;

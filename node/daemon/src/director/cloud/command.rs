@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::provider::{Permit, Target};
-use crate::director::script::{self, Ended, Job, Leftover, RunResult};
+use crate::support::script::{self, Ended, Job, Leftover, RunResult};
 
 /// The exit status of `check` for addresses that are elsewhere: `OCF_NOT_RUNNING`. A program that
 /// just fails exits with 1.

@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::method::Outcome;
-use crate::director::script::{Ended, Job, Leftover, RunResult, WordsError, run_check};
+use crate::support::script::{Ended, Job, Leftover, RunResult, WordsError, run_check};
 
 /// Limits concurrent starts of check programs. Other scripts have their own semaphores, so a hung
 /// start of a check program does not delay those scripts.

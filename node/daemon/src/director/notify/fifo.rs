@@ -26,7 +26,7 @@ use tokio::time::Instant;
 
 use super::Sink;
 use super::notification::{Category, Key, Keys, Notification, NotificationKind, is_known};
-use crate::director::script::{self, Ended, Job, RunAs};
+use crate::support::script::{self, Ended, Job, RunAs};
 use crate::support::wake;
 
 /// How long a new reader script waits for the previous reader script, if that script could not be

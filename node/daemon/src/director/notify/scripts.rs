@@ -19,7 +19,7 @@ use super::Sink;
 use super::notification::{Call, Key, Notification, NotificationKind};
 use super::retries::Retries;
 use super::unstartable::FailedStarts;
-use crate::director::script::{self, Ended, Job};
+use crate::support::script::{self, Ended, Job};
 use crate::support::wake;
 
 /// The maximum number of scripts that run at the same time.

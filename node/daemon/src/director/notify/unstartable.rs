@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::Inputs;
-use crate::director::script::{self, Ended, Job, RunAs};
+use crate::support::script::{self, Ended, Job, RunAs};
 
 /// The shortest time between two checks. They repeat only while a script can't start.
 const INTERVAL: Duration = Duration::from_secs(2);

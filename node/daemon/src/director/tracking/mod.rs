@@ -38,9 +38,9 @@ use leasehold_raft::clock::unix_ms;
 use leasehold_raft::state::{Cause, HeldInstance, State};
 use tokio::sync::{mpsc, watch};
 
-use crate::director::script::split;
 use crate::support::on_demand::OnDemand;
 use crate::support::paced::Paced;
+use crate::support::script::split;
 use endpoints::Endpoints;
 pub(crate) use last_results::TrackedResults;
 use scripts::{Alive, Scripts};

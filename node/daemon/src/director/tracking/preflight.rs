@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::endpoints::{Finding, Probe};
 use super::{describe_bad_count, files, processes, scripts};
-use crate::director::script::{Ended, split};
+use crate::support::script::{Ended, split};
 
 /// Adds the numbers of new and changed files to `facts`. A file that is not read in time has none.
 pub(crate) async fn read_files(before: &Config, after: &Config, director: &str, facts: &mut Facts) {

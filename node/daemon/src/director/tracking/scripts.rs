@@ -12,7 +12,7 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Observed;
-use crate::director::script::{Ended, Job, RunResult, WordsError, run_check};
+use crate::support::script::{Ended, Job, RunResult, WordsError, run_check};
 
 /// The shortest interval at which a script runs.
 const INTERVAL_MIN_MS: u32 = 10;

@@ -17,8 +17,8 @@ use super::formats;
 use crate::api::grpc::Reply;
 use crate::api::grpc::control::ControlService;
 use crate::director::notify::Sink;
-use crate::director::script::{self, Ended, Job};
 use crate::member::delivery::{Mail, Refused};
+use crate::support::script::{self, Ended, Job};
 
 /// Limits the threads that can hang while they start `alert_script`.
 static STARTING: Semaphore = Semaphore::const_new(2);
