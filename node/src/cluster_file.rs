@@ -102,10 +102,15 @@ pub(super) fn diff(target: &Target, path: Option<&PathBuf>, local: bool) -> anyh
     ))
 }
 
-/// The export as a whole cluster file.
-pub(super) fn whole(export: &ExportResponse) -> anyhow::Result<String> {
+/// The export as a whole cluster file. The arbiter comes from this host's file, if there is any.
+pub(super) fn whole(target: &Target, export: &ExportResponse) -> anyhow::Result<String> {
     ensure!(!export.cluster_section.is_empty(), OLD_DAEMON);
-    Ok(format!("{}{}", export.cluster_section, export.toml))
+    let file = locate(target, None).and_then(|path| ClusterFile::read(&path));
+    let own = ClusterSection {
+        arbiter: file.ok().and_then(|file| file.arbiter),
+        ..ClusterSection::default()
+    };
+    Ok(format!("{}{}{}", export.cluster_section, own.to_toml(), export.toml))
 }
 
 /// Names the settings that a plain export leaves out, unless a new cluster has them anyway.

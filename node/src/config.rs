@@ -259,7 +259,7 @@ pub(super) fn export(target: &Target, args: &Export) -> anyhow::Result<()> {
         return cluster_file::rewrite(target, &answer, args.json);
     }
     if args.cluster {
-        answer.toml = cluster_file::whole(&answer)?;
+        answer.toml = cluster_file::whole(target, &answer)?;
     } else if args.revision.is_none() && !args.json {
         cluster_file::note_omitted_settings(&answer);
     }

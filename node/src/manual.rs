@@ -60,7 +60,9 @@ fn configuration_page() -> Roff {
     roff.control("SH", ["DESCRIPTION"]).text([roman(
         "leasehold-apply(8) gives this TOML document to the whole cluster. /etc/leasehold/cluster.toml \
          may hold its first version, beside the members' names and addresses in [cluster.directors] and \
-         [cluster.witnesses]. A table that occurs in several places is described at the first.",
+         [cluster.witnesses]. A pair may also have [cluster.arbiter], with either command, or s3, \
+         credentials_file and optionally region and ca_file; see arbiter.md in the manual. \
+         A table that occurs in several places is described at the first.",
     )]);
     roff.control("SH", ["SETTINGS"]).control("ad", ["l"]);
     let plain = |text: String| text.replace('`', "");

@@ -37,7 +37,11 @@ pub(crate) fn run(target: &Target, args: &Doctor) -> anyhow::Result<()> {
         Err(error) => Err(error.to_string()),
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let found = runtime.block_on(doctor::examine(target.data_dir(), report));
+    let file = crate::cluster_file::locate(target, None).ok();
+    let mut found = runtime.block_on(doctor::examine(target.data_dir(), report.as_ref()));
+    if let Some(file) = file {
+        found.extend(runtime.block_on(doctor::arbiter::examine(&file, report.as_ref().ok())));
+    }
     if args.json {
         out::data(&serde_json::to_string(&found)?)?;
     } else {

@@ -1,7 +1,8 @@
 //! `doctor`: finds problems on this machine and on the network path to its peers, and suggests a
-//! remedy for each problem. The checks change nothing.
+//! remedy for each problem. The checks change nothing, apart from test records at an arbiter.
 
 mod addresses;
+mod arbiter;
 mod cluster;
 pub(super) mod command;
 mod disk;
@@ -84,7 +85,10 @@ pub(crate) struct DaemonReport {
 }
 
 /// Runs all checks. `report` is an error if the daemon could not be reached.
-pub(crate) async fn examine(data_dir: &Path, report: Result<DaemonReport, String>) -> Vec<Finding> {
+pub(crate) async fn examine(
+    data_dir: &Path,
+    report: Result<&DaemonReport, &String>,
+) -> Vec<Finding> {
     let node = Identity::read(data_dir);
     let has_no_fence = node.as_ref().is_ok_and(|(_, identity)| !pin_dir(identity).exists());
     let mut found = machine::examine(report.is_ok() && has_no_fence);
@@ -120,7 +124,7 @@ pub(crate) async fn examine(data_dir: &Path, report: Result<DaemonReport, String
     found.extend(cluster::examine(&report.status));
     found.extend(neighbours::probe_peers(settings, identity, Some(&report.status)).await);
     found.extend(paths::examine(&report.status));
-    found.extend(report.survey.and_then(|survey| timing::examine(&survey, settings)));
+    found.extend(report.survey.as_ref().and_then(|survey| timing::examine(survey, settings)));
     if settings.role == Role::Witness {
         found.push(identity::witness_rights(identity));
         return found;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, anyhow, bail};
 use leasehold_model::{Config, Role};
-use leasehold_node_config::cluster_file::{self, ListedMember};
+use leasehold_node_config::cluster_file::{self, ArbiterSetting, ListedMember};
 use leasehold_node_config::{Diagnostic, document, text};
 use leasehold_node_core::bootstrap::HostState;
 use leasehold_node_core::cluster_file::{Contents, Settings, TimingSetting};
@@ -24,8 +24,9 @@ pub struct ClusterFile {
     pub members: Vec<ListedMember>,
     pub(crate) profile: Option<Profile>,
     pub settings: Settings,
-    /// The text of the `[cluster]` section.
+    /// The `[cluster]` section for other members. It lacks the arbiter, which never leaves this host.
     pub section: String,
+    pub arbiter: Option<ArbiterSetting>,
     pub secret_path: PathBuf,
     name: String,
     document: String,
@@ -38,7 +39,8 @@ impl ClusterFile {
 
     pub fn parse(path: &Path, text: &str) -> anyhow::Result<Self> {
         let (name, (text, document)) = (path.display().to_string(), cluster_file::split(text));
-        let section = cluster_file::parse(&name, &text).map_err(|error| anyhow!("{error}"))?;
+        let mut section = cluster_file::parse(&name, &text).map_err(|error| anyhow!("{error}"))?;
+        let arbiter = section.arbiter.take();
         let members = section.members();
         for member in &members {
             let checked = check_name(&member.name).and_then(|()| check_address(&member.address));
@@ -52,7 +54,8 @@ impl ClusterFile {
             members,
             profile: profile.with_context(|| name.clone())?,
             settings: Settings { timing, quorum: section.quorum },
-            section: text,
+            section: section.to_toml(),
+            arbiter,
             secret_path: path.parent().unwrap_or(path).join(secret),
             name,
             document,
@@ -64,7 +67,7 @@ impl ClusterFile {
     }
 
     /// The timing with which the cluster is founded. Hosts that need a long ttl need it from the start.
-    pub(crate) fn first_timing(&self) -> Timing {
+    pub fn first_timing(&self) -> Timing {
         let default = Timing::profile(Profile::Default);
         let stated = self.settings.timing.and_then(|setting| setting.timing().ok()?);
         let longer = stated.filter(|timing| timing.name().is_some() && timing.ttl > default.ttl);

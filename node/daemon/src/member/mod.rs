@@ -2,6 +2,7 @@
 //! certificate and disk reserve, record its events, and try the VIPs.
 
 pub(crate) mod address;
+pub mod arbiter;
 mod certificate;
 pub(crate) mod client_probes;
 pub(crate) mod clones;

@@ -1,6 +1,7 @@
 //! Utilities shared by the command line, the daemon and the guard: output, logging, threads, time.
 
 pub mod accounts;
+pub(crate) mod aws;
 pub(crate) mod http;
 pub mod log;
 pub(crate) mod on_demand;

@@ -13,6 +13,7 @@ use crate::director::{
     after_fork, cloud, connectivity, handover, health, kernel, migration, notify, services,
     tracking, vrrp,
 };
+use crate::member::arbiter;
 use crate::support::paths;
 use crate::support::thread::{self, Thread};
 
@@ -31,6 +32,7 @@ impl Daemon {
         let server_changes = notify::server_changes();
         let reports = self.eligibility.clone();
         tokio::spawn(after_fork::announce(self.raft.clone(), reports, reannounce.0.clone()));
+        self.start_arbiter(data_dir.clone())?;
         self.start_tracking()?;
         self.start_migration()?;
         self.start_cloud(data_dir)?;
@@ -95,6 +97,19 @@ impl Daemon {
         let vrrp = thread::spawn("vrrp", move || vrrp::run(inputs))?;
         // The notify thread exits last: it reports STOP after the leases are closed.
         Ok(vec![("kernel", kernel), ("vrrp", vrrp), ("services", services), ("notify", notify)])
+    }
+
+    fn start_arbiter(&self, data_dir: PathBuf) -> anyhow::Result<()> {
+        let inputs = arbiter::task::Inputs {
+            raft: self.raft.clone(),
+            incarnation: self.settings.incarnation,
+            state: self.state.clone(),
+            sources: self.dialer.sources.clone(),
+            data_dir,
+            report: self.report.clone(),
+        };
+        let file = self.cluster_file.as_ref();
+        arbiter::task::spawn(inputs, file.map(|file| (file.path.clone(), file.arbiter.subscribe())))
     }
 
     fn start_migration(&self) -> anyhow::Result<()> {

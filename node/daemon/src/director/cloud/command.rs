@@ -69,7 +69,7 @@ impl Commands {
     }
 
     async fn run(&mut self, setting: &str, job: Job, expected: &[i32]) -> anyhow::Result<i32> {
-        let RunResult { ended, details, leftover } = script::run_check(job, &STARTING).await;
+        let RunResult { ended, details, leftover, .. } = script::run_check(job, &STARTING).await;
         self.leftover = leftover;
         if let Ended::Exited(status) = ended
             && expected.contains(&status)

@@ -231,7 +231,7 @@ impl Hetzner {
         if self.known.server.is_none() {
             let origin = origin(self.settings.urls.metadata_url.as_ref(), METADATA_URL);
             let request = Request::get(format!("{origin}/hetzner/v1/metadata/instance-id"));
-            let Reply { status, body } =
+            let Reply { status, body, .. } =
                 self.client.send(request.body(String::new())?, None).await?;
             self.known.server = body.trim().parse().ok().filter(|_| status.is_success());
         }
@@ -269,7 +269,7 @@ impl Hetzner {
             .header(header::AUTHORIZATION, format!("Bearer {token}"))
             .header(header::CONTENT_TYPE, "application/json")
             .body(body.map(|body| body.to_string()).unwrap_or_default())?;
-        let Reply { status, body } = self.client.send(request, permit).await?;
+        let Reply { status, body, .. } = self.client.send(request, permit).await?;
         let reply: Value = serde_json::from_str(&body).unwrap_or_default();
         let code =
             reply["error"]["code"].as_str().map_or_else(|| format!("HTTP {status}"), printable);

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::provider::Permit;
 use crate::support::http;
-pub(super) use crate::support::http::Reply;
+pub(super) use crate::support::http::{Reply, printable};
 
 /// The metadata service of both AWS and Hetzner.
 pub(super) const METADATA_URL: &str = "http://169.254.169.254";
@@ -25,11 +25,6 @@ pub(super) struct Client(http::Client);
 /// The configured URL or else `default`, without a final slash.
 pub(super) fn origin<'a>(configured: Option<&'a SecretUrl>, default: &'a str) -> &'a str {
     configured.map_or(default, SecretUrl::reveal).trim_end_matches('/')
-}
-
-/// The part of a provider's error code that is safe to show.
-pub(super) fn printable(code: &str) -> String {
-    code.chars().filter(|c| c.is_ascii_alphanumeric() || "._-".contains(*c)).take(60).collect()
 }
 
 impl Client {

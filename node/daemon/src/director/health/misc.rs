@@ -64,7 +64,7 @@ impl Program {
                 "the limit of {MAX_RUNNING} running check programs is already reached"
             ));
         };
-        let RunResult { ended, details, leftover: left } = run_check(job, &STARTING).await;
+        let RunResult { ended, details, leftover: left, .. } = run_check(job, &STARTING).await;
         drop(permit);
         let outcome = match evaluate(ended, self.dynamic) {
             Outcome::Failed(why) => Outcome::Failed(why + &details),

@@ -226,7 +226,7 @@ async fn repeat(
     loop {
         start.tick().await;
         let begun = Instant::now();
-        let RunResult { ended, details, leftover: left } = run_once(&job).await;
+        let RunResult { ended, details, leftover: left, .. } = run_once(&job).await;
         let report = |ended, details| {
             Observed::Script(Report {
                 name: name.clone(),

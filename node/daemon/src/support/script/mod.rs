@@ -69,6 +69,17 @@ pub(crate) struct RunAs {
     pub(crate) group: Option<String>,
 }
 
+impl RunAs {
+    /// The user of this process. The lookup may block.
+    pub(crate) fn own_user() -> Result<Self, StartError> {
+        let uid = Uid::effective();
+        let user =
+            User::from_uid(uid).map_err(|error| StartError::Lookup(uid.to_string(), error))?;
+        let user = user.ok_or_else(|| StartError::NoUser(uid.to_string()))?;
+        Ok(Self { user: Some(user.name), group: None })
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Ended {
     Exited(i32),
@@ -98,12 +109,14 @@ pub(crate) struct RunResult {
     pub(crate) ended: Ended,
     /// After a failed run: the user and the last two lines of output, worded to follow `ended`.
     pub(crate) details: String,
+    /// The end of the standard output, if that was read and the program has exited.
+    pub(crate) stdout: String,
     pub(crate) leftover: Option<Leftover>,
 }
 
 impl From<Ended> for RunResult {
     fn from(ended: Ended) -> Self {
-        Self { ended, details: String::new(), leftover: None }
+        Self { ended, details: String::new(), stdout: String::new(), leftover: None }
     }
 }
 
@@ -224,6 +237,15 @@ pub(crate) async fn run_until(
     execute(job, starting, over, false).await
 }
 
+/// Like [`run_until`], but also reads standard output.
+pub(crate) async fn read_until(
+    job: Job,
+    starting: &'static Semaphore,
+    over: impl Future<Output = ()>,
+) -> RunResult {
+    execute(job, starting, over, true).await
+}
+
 async fn execute(
     job: Job,
     starting: &'static Semaphore,
@@ -272,7 +294,8 @@ async fn execute(
         Some(Ok(status)) => {
             program.group = None;
             let details = if status.success() { String::new() } else { program.details() };
-            RunResult { details, ..ended(status).into() }
+            let stdout = program.outputs.get_mut(1).map(Output::text).unwrap_or_default();
+            RunResult { details, stdout, ..ended(status).into() }
         }
         Some(Err(error)) => {
             Ended::NotStarted(format!("waiting for the process failed: {error}")).into()
@@ -282,7 +305,7 @@ async fn execute(
             program.end().await;
             let left = program.group.is_some();
             let left = left.then(|| Box::pin(async move { program.reap().await }) as Leftover);
-            RunResult { ended: Ended::TimedOut, details, leftover: left }
+            RunResult { details, leftover: left, ..Ended::TimedOut.into() }
         }
     }
 }

@@ -18,8 +18,8 @@ use tokio::net::unix::pipe::Receiver;
 /// How many characters of a line are reported.
 const REPORTED_CHARS_MAX: usize = 200;
 
-/// How many bytes of output are kept. This allows for a long last line, followed by empty lines.
-const KEPT_MAX: usize = 4096;
+/// How many bytes of output are kept. This allows for all that `ssh -G` prints.
+const KEPT_MAX: usize = 16 * 1024;
 
 /// The default capacity of a pipe (pipe(7)).
 const PIPE_BYTES: usize = 64 * 1024;
@@ -59,15 +59,20 @@ impl Output {
         self.tail.drain(..self.tail.len().saturating_sub(KEPT_MAX));
     }
 
-    /// The last two non-empty lines of output, joined. One line is not enough: programs such as
-    /// `killall` print the cause on the line before their final message.
-    pub(super) fn line(&mut self) -> Option<String> {
+    /// All output that is kept.
+    pub(super) fn text(&mut self) -> String {
         // Read directly, because tokio may not have noticed yet that the pipe is readable.
         let mut bytes = vec![0; PIPE_BYTES];
         if let Ok(length) = nix::unistd::read(&self.reader, &mut bytes) {
             self.keep(&bytes[..length]);
         }
-        let text = without_escapes(&String::from_utf8_lossy(&self.tail));
+        String::from_utf8_lossy(&self.tail).into_owned()
+    }
+
+    /// The last two non-empty lines of output, joined. One line is not enough: programs such as
+    /// `killall` print the cause on the line before their final message.
+    pub(super) fn line(&mut self) -> Option<String> {
+        let text = without_escapes(&self.text());
         let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
         let tidy = |line: &str| {
             line.chars()

@@ -6,8 +6,6 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, bail, ensure};
 use aws_credential_types::Credentials;
-use aws_sigv4::http_request::{SignableBody, SignableRequest, SigningSettings};
-use aws_sigv4::sign::v4::SigningParams;
 use hyper::{Request, StatusCode, header};
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::frame::Mac;
@@ -19,6 +17,8 @@ use serde_json::Value;
 
 use crate::director::cloud::http::{Client, METADATA_URL, Reply, origin, printable};
 use crate::director::cloud::provider::Permit;
+use crate::support::aws::sign;
+pub(super) use crate::support::aws::{find, text};
 
 const API_VERSION: &str = "2016-11-15";
 
@@ -95,8 +95,8 @@ impl Api {
         let mut request = Request::post(url)
             .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded; charset=utf-8")
             .body(body)?;
-        sign(&mut request, &role, "ec2", SystemTime::now())?;
-        let Reply { status, body } = self.client.send(request, permit).await?;
+        sign(&mut request, &role.credentials, &role.region, "ec2", SystemTime::now())?;
+        let Reply { status, body, .. } = self.client.send(request, permit).await?;
         if status.is_success() {
             return Ok(body);
         }
@@ -122,7 +122,7 @@ impl Api {
             .header("x-aws-ec2-metadata-token-ttl-seconds", TOKEN_SECONDS)
             .header(header::CONTENT_LENGTH, 0)
             .body(String::new())?;
-        let Reply { status, body: token } = self.client.send(request, None).await?;
+        let Reply { status, body: token, .. } = self.client.send(request, None).await?;
         let why = format!("the metadata service answers HTTP {status}");
         ensure!(status.is_success(), Problem::new(why, "enable it for this machine"));
         let interface_path = format!("network/interfaces/macs/{}", mac_of(&self.interface)?);
@@ -155,7 +155,7 @@ impl Api {
         let request = Request::get(self.metadata_url(&format!("meta-data/{path}")))
             .header("x-aws-ec2-metadata-token", token)
             .body(String::new())?;
-        let Reply { status, body } = self.client.send(request, None).await?;
+        let Reply { status, body, .. } = self.client.send(request, None).await?;
         self.machine.take_if(|_| !status.is_success());
         let remedy = match status {
             StatusCode::NOT_FOUND if path.starts_with("iam/") => "give this machine an IAM role",
@@ -187,37 +187,6 @@ fn remedy(code: &str) -> &'static str {
     }
 }
 
-/// Adds the headers of Signature Version 4.
-fn sign(
-    request: &mut Request<String>,
-    role: &Role,
-    service: &str,
-    now: SystemTime,
-) -> anyhow::Result<()> {
-    // The library would leave a default port out, unlike the header that is sent.
-    let host = request.uri().authority().context("the URL has no host")?.as_str().parse()?;
-    request.headers_mut().insert(header::HOST, host);
-    let identity = role.credentials.clone().into();
-    let parameters = SigningParams::builder()
-        .identity(&identity)
-        .region(&role.region)
-        .name(service)
-        .time(now)
-        .settings(SigningSettings::default())
-        .build()?;
-    let headers = request
-        .headers()
-        .iter()
-        .filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?)));
-    let body = SignableBody::Bytes(request.body().as_bytes());
-    let signable =
-        SignableRequest::new(request.method().as_str(), request.uri().to_string(), headers, body)?;
-    let (instructions, _) =
-        aws_sigv4::http_request::sign(signable, &parameters.into())?.into_parts();
-    instructions.apply_to_request_http1x(request);
-    Ok(())
-}
-
 fn mac_of(interface: &str) -> anyhow::Result<Mac> {
     let mut own = nix::ifaddrs::getifaddrs()?.filter(|entry| entry.interface_name == interface);
     let bytes = own.find_map(|entry| entry.address?.as_link_addr()?.addr());
@@ -229,50 +198,8 @@ pub(super) fn parse(xml: &str) -> anyhow::Result<Document<'_>> {
     Document::parse(xml.trim_start()).ok().with_context(fault)
 }
 
-/// The word in the first element called `name`.
-pub(super) fn find(xml: &str, name: &str) -> Option<String> {
-    parse(xml).ok()?.descendants().find_map(|node| text(node, name)).map(printable)
-}
-
 /// The items of the list `name` in `parent`.
 pub(super) fn items<'a>(parent: Node<'a, 'a>, name: &'a str) -> impl Iterator<Item = Node<'a, 'a>> {
     let lists = parent.children().filter(move |child| child.has_tag_name(name));
     lists.flat_map(|list| list.children()).filter(Node::is_element)
-}
-
-pub(super) fn text<'a>(parent: Node<'a, '_>, name: &str) -> Option<&'a str> {
-    parent.children().find(|child| child.has_tag_name(name))?.text()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// `post-vanilla` and `post-x-www-form-urlencoded` of AWS's test suite for Signature Version 4.
-    #[test]
-    fn signatures_match_the_published_examples() {
-        let key = "wJalrXUtnFEMI/K7MDENG+bPxRfiCYEXAMPLEKEY";
-        let credentials = Credentials::new("AKIDEXAMPLE", key, None, None, "test");
-        let role = Role { credentials, region: "us-east-1".to_owned(), domain: String::new() };
-        let now = humantime::parse_rfc3339("2015-08-30T12:36:00Z").unwrap();
-        let post = || Request::post("https://example.amazonaws.com/");
-        let digest = "9095672bbd1f56dfc5b65f3e153adc8731a4a654192329106275f4c7b24d0b6e";
-        let form = post()
-            .header("content-type", "application/x-www-form-urlencoded")
-            .header("content-length", 13)
-            .header("x-amz-content-sha256", digest);
-        for (head, body, signature) in [
-            (post(), "", "5da7c1a2acd57cee7505fc6676e4e544621c30862966e37dddb68e92efbe5d6b"),
-            (
-                form,
-                "Param1=value1",
-                "d3875051da38690788ef43de4db0d8f280229d82040bfac253562e56c3f20e0b",
-            ),
-        ] {
-            let mut request = head.body(body.to_owned()).unwrap();
-            sign(&mut request, &role, "service", now).unwrap();
-            let header = request.headers()["authorization"].to_str().unwrap();
-            assert!(header.ends_with(&format!("Signature={signature}")), "{header}");
-        }
-    }
 }

@@ -50,7 +50,7 @@ pub(crate) async fn run(
             Ok(Some(reading)) if !control.view.is_director => (None, witness_difference(&reading)),
             Ok(Some(reading)) => (
                 control.complete_cluster(&reading, apply_by).await.err(),
-                difference(&local.path, &reading),
+                difference(&local.path, &reading).max(arbiter_difference(&local, &reading)),
             ),
             Err(error) => (Some(error).filter(|_| control.view.is_director), None),
         };
@@ -145,6 +145,14 @@ fn difference(path: &Path, reading: &Reading) -> Option<Condition> {
                 .with_remedy(format!("on that member, {EITHER_WAY}"))
         }
         Err(why) => condition(format!("the cluster file is invalid and not applied: {why}")),
+    })
+}
+
+fn arbiter_difference(local: &LocalFile, reading: &Reading) -> Option<Condition> {
+    (*local.arbiter.borrow() != reading.file.arbiter).then(|| {
+        let why = format!("the arbiter in {} was edited, and is not applied", local.path.display());
+        Condition::new(Code::FileNotApplied, why)
+            .with_remedy("run `leasehold reload` on that member")
     })
 }
 

@@ -8,18 +8,21 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use leasehold_model::Revision;
+use leasehold_node_config::cluster_file::ArbiterSetting;
 use leasehold_node_core::cluster_file::{Comparison, Contents, LastMatch, Settings};
 use leasehold_proto::control::CompareClusterFileResponse;
 use leasehold_raft::identity::Directory;
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::State;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use crate::api::grpc::control::ControlService;
 use crate::member::cluster_file::{self, ClusterFile};
 
 pub(crate) struct LocalFile {
     pub(crate) path: PathBuf,
+    /// The arbiter that the file had at the start, or at the latest reload.
+    pub(crate) arbiter: watch::Sender<Option<ArbiterSetting>>,
     data_dir: PathBuf,
     cache: Mutex<Cache>,
     /// Asks [`follow`] to report at once.
@@ -54,7 +57,10 @@ impl LocalFile {
         let saved: Option<LastMatch> = record.and_then(|json| serde_json::from_str(&json).ok());
         let cache = Mutex::new(Cache { parsed: None, last_match: saved.clone(), saved });
         let path = std::path::absolute(&path).unwrap_or(path);
-        Arc::new(Self { path, data_dir, cache, report_now: Notify::new() })
+        // `follow` reports an unusable file.
+        let arbiter =
+            watch::Sender::new(ClusterFile::read(&path).ok().and_then(|file| file.arbiter));
+        Arc::new(Self { path, arbiter, data_dir, cache, report_now: Notify::new() })
     }
 
     /// `None` if the file does not exist.

@@ -14,6 +14,7 @@ use crate::api::grpc::config::apply::ClusterChange;
 use crate::api::grpc::config::validate;
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::errors::invalid;
+use crate::member::cluster_file::ClusterFile;
 
 pub(super) const EITHER_WAY: &str = "see `leasehold diff`, and run `leasehold apply --keep-serving` \
     to use the file, or `leasehold export --to-cluster-file` to keep what runs";
@@ -47,10 +48,15 @@ impl ControlService {
         author: &str,
         dry_run: bool,
     ) -> Result<ApplyResponse, Status> {
+        let arbiter = self.reload_arbiter(dry_run).await;
         let result = match self.try_reload(author, dry_run).await {
             // Another change came first. It may be the same edit, reloaded on another host.
             Err(status) if status.code() == Code::Aborted => self.try_reload(author, dry_run).await,
             result => result,
+        };
+        let result = match arbiter {
+            Some(change) => with_arbiter_change(result, change, dry_run),
+            None => result,
         };
         match &result {
             _ if dry_run => {}
@@ -59,6 +65,24 @@ impl ControlService {
         }
         self.compare_file(Revision(result.as_ref().map_or(0, |answer| answer.revision))).await;
         result
+    }
+
+    /// Says how the arbiter has changed. This needs no quorum, since the quorum may need the arbiter.
+    async fn reload_arbiter(&self, dry_run: bool) -> Option<&'static str> {
+        let local = self.file.as_ref().filter(|_| self.view.is_director)?;
+        let path = local.path.clone();
+        // The rest of the reload reports an unusable file.
+        let file =
+            tokio::task::spawn_blocking(move || ClusterFile::read(&path)).await.ok()?.ok()?;
+        let before = match dry_run {
+            true => local.arbiter.borrow().clone(),
+            false => local.arbiter.send_replace(file.arbiter.clone()),
+        };
+        (before != file.arbiter).then_some(match (before, file.arbiter) {
+            (None, _) => "added",
+            (_, None) => "removed",
+            _ => "replaced",
+        })
     }
 
     async fn try_reload(&self, author: &str, dry_run: bool) -> Result<ApplyResponse, Status> {
@@ -142,6 +166,31 @@ impl ControlService {
             "{why}, so nothing was applied; {EITHER_WAY}\nthe file would change:{shown}{more}"
         ))
     }
+}
+
+fn with_arbiter_change(
+    result: Result<ApplyResponse, Status>,
+    change: &str,
+    dry_run: bool,
+) -> Result<ApplyResponse, Status> {
+    if dry_run {
+        // On a terminal, a reload ends with its failed dry run.
+        let remedy = "to take the changed arbiter even so, run `leasehold reload </dev/null`";
+        let mut answer = result.map_err(|status| {
+            Status::new(status.code(), format!("{}; {remedy}", status.message()))
+        })?;
+        answer.warnings.push(format!("by a plain reload, this director's arbiter is {change}"));
+        return Ok(answer);
+    }
+    let line = format!("this director's arbiter was {change}");
+    let mut answer = result.map_err(|status| {
+        Status::new(status.code(), format!("{line}, but the rest failed: {}", status.message()))
+    })?;
+    if !answer.changed {
+        (answer.changed, answer.summary) = (true, String::new());
+    }
+    answer.changed_settings.push(line);
+    Ok(answer)
 }
 
 /// A refusal ends up in the journal, so it shows only values that can't be secret.

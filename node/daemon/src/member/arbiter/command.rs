@@ -1,0 +1,131 @@
+//! An arbiter behind an operator's command. docs/arbiter.md has the protocol.
+
+use std::future::pending;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+use futures::{FutureExt, TryFutureExt};
+use leasehold_model::NodeId;
+use leasehold_node_core::spare_vote::Record;
+use leasehold_node_lease::spare_vote::{Arbiter, Call};
+use tokio::sync::Semaphore;
+
+use super::{describe, hex, parse_record};
+use crate::support::script::{self, Ended, Job, RunAs, RunResult};
+
+static STARTING: Semaphore = Semaphore::const_new(4);
+
+/// A shorter argument is not taken for a password.
+const SECRET_LENGTH_MIN: usize = 4;
+
+pub(super) struct Command {
+    program: String,
+    arguments: Vec<String>,
+}
+
+impl Command {
+    /// The cluster file's parser has validated `line`.
+    pub(super) fn new(line: &str) -> Self {
+        let mut words = script::split(line).unwrap_or_default().into_iter();
+        Self { program: words.next().unwrap_or_default(), arguments: words.collect() }
+    }
+
+    /// The host that the command connects to, if it is OpenSSH without a proxy.
+    pub(super) async fn host(&self) -> Option<String> {
+        if !self.is_ssh() {
+            return None;
+        }
+        let settings = self.run(&["-G".to_owned()], &[]).await.ok()?;
+        let value = |key: &str| settings.lines().find_map(|line| line.strip_prefix(key));
+        let proxy = value("proxyjump ").or(value("proxycommand "));
+        value("hostname ").filter(|_| proxy.is_none()).map(str::to_owned)
+    }
+
+    /// ssh's open connection hides a revoked key or a changed host key, until it breaks.
+    pub(super) fn with_new_connections(mut self) -> Self {
+        if self.is_ssh() {
+            self.arguments.insert(0, "-oControlPath=none".to_owned());
+        }
+        self
+    }
+
+    fn is_ssh(&self) -> bool {
+        self.program.rsplit('/').next() == Some("ssh")
+    }
+
+    fn call(&self, verb: &'static str, ids: &[NodeId]) -> Call<'_, Record> {
+        let words =
+            Vec::from_iter([verb.to_owned()].into_iter().chain(ids.iter().copied().map(hex)));
+        let call = async move {
+            let output = self.run(&[], &words).await?;
+            // A login shell may print something first.
+            output.trim_end().lines().last().and_then(parse_record).with_context(|| {
+                format!("{} printed none of `open`, `won NODE` and `missing`", self.program)
+            })
+        };
+        call.map_err(describe).boxed()
+    }
+
+    /// Returns the output once the program has exited. Its children may live on, as ssh's master does.
+    async fn run(&self, before: &[String], after: &[String]) -> anyhow::Result<String> {
+        let job = Job {
+            argv: [std::slice::from_ref(&self.program), before, &self.arguments[..], after]
+                .concat(),
+            run_as: tokio::task::spawn_blocking(RunAs::own_user).await??,
+            env: Vec::new(),
+            timeout: Duration::MAX,
+            is_patient: false,
+            start_by: None,
+        };
+        let RunResult { ended, details, stdout, .. } =
+            script::read_until(job, &STARTING, pending()).await;
+        ensure!(
+            ended == Ended::Exited(0),
+            "{} {ended}{}",
+            self.program,
+            self.without_secrets(details)
+        );
+        Ok(stdout)
+    }
+
+    /// A program may quote its arguments. Paths and options are no secrets, and ssh takes none.
+    fn without_secrets(&self, output: String) -> String {
+        let parts = self.arguments.iter().flat_map(|argument| argument.split(['=', ':', '@', ' ']));
+        let mut secrets = Vec::from_iter(parts.filter(|part| {
+            !self.is_ssh()
+                && part.len() >= SECRET_LENGTH_MIN
+                && !part.starts_with('/')
+                && !part.starts_with("--")
+        }));
+        secrets.sort_by_key(|secret| secret.len());
+        // The text begins with the user, by which a bundle knows that a program's output follows.
+        let Some((user, printed)) = output.split_once(": ") else { return output };
+        let hide = |text: String, secret: &str| text.replace(secret, "...");
+        format!("{user}: {}", secrets.into_iter().rfold(printed.to_owned(), hide))
+    }
+
+    fn change(&self, verb: &'static str, spare: NodeId, expected: Record) -> Call<'_, ()> {
+        Box::pin(async move {
+            let is_done = self.call(verb, &[spare]).await? == expected;
+            is_done.then_some(()).ok_or_else(|| format!("{} did not {verb} a record", self.program))
+        })
+    }
+}
+
+impl Arbiter for Command {
+    fn open(&self, spare: NodeId) -> Call<'_, ()> {
+        self.change("open", spare, Record::Open)
+    }
+
+    fn claim(&self, spare: NodeId, node: NodeId) -> Call<'_, Record> {
+        self.call("claim", &[spare, node])
+    }
+
+    fn read(&self, spare: NodeId) -> Call<'_, Record> {
+        self.call("read", &[spare])
+    }
+
+    fn delete(&self, spare: NodeId) -> Call<'_, ()> {
+        self.change("delete", spare, Record::Missing)
+    }
+}

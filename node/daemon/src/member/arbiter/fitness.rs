@@ -1,0 +1,150 @@
+//! Tests whether a store gives each record to one winner at most.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::future::{join, join_all};
+use leasehold_model::NodeId;
+use leasehold_node_config::cluster_file::ArbiterSetting;
+use leasehold_node_core::arbiter::Fault;
+use leasehold_node_core::spare_vote::{Record, UNOPENED};
+use leasehold_node_lease::spare_vote::{Arbiter, Call, within};
+
+use super::command::Command;
+
+pub const RACES: usize = 200;
+
+/// The daemon and `doctor` may share an ssh connection, which allows ten sessions by default.
+const COMMAND_RACES_AT_ONCE: usize = 2;
+
+/// SeaweedFS takes 2 s for each race.
+const S3_RACES_AT_ONCE: usize = 20;
+
+/// Longer than for other calls, since the test itself loads the store.
+const CALL_WITHIN: Duration = Duration::from_secs(8);
+
+const FIRST: NodeId = NodeId(1);
+const SECOND: NodeId = NodeId(2);
+
+/// After a failed or cancelled step, the test goes on where it was. That bounds its calls.
+pub struct FitnessTest {
+    arbiter: Arc<dyn Arbiter>,
+    races: usize,
+    races_at_once: usize,
+    /// The records that may exist and are not deleted yet.
+    records: Vec<NodeId>,
+}
+
+impl FitnessTest {
+    pub fn new(arbiter: Arc<dyn Arbiter>, setting: &ArbiterSetting) -> Self {
+        let races_at_once = match setting {
+            ArbiterSetting::Command(_) => COMMAND_RACES_AT_ONCE,
+            ArbiterSetting::S3(_) => S3_RACES_AT_ONCE,
+        };
+        Self { arbiter, races: 0, races_at_once, records: Vec::new() }
+    }
+
+    /// Runs the rest of the test, but starts no race after `end`. Returns the number of races.
+    pub async fn run(&mut self, end: Option<Instant>) -> Result<usize, Fault> {
+        self.run_without_races().await?;
+        while self.races < RACES && end.is_none_or(|end| Instant::now() < end) {
+            self.with_records(self.races_at_once, race).await?;
+            self.races += self.races_at_once;
+        }
+        Ok(std::mem::take(&mut self.races))
+    }
+
+    /// Shows that the store still takes writes, and still honours the condition.
+    pub(super) async fn run_without_races(&mut self) -> Result<(), Fault> {
+        self.with_records(1, claim_twice).await?;
+        self.with_records(1, claim_deleted).await.map(drop)
+    }
+
+    /// Opens, claims and deletes one record. Returns the time of the claim.
+    pub async fn probe(&mut self) -> Result<Duration, Fault> {
+        Ok(self.with_records(1, claim_once).await?.into_iter().sum())
+    }
+
+    /// Deletes what a failed or cancelled step has left.
+    pub(super) async fn clean_up(&mut self) -> Result<(), Fault> {
+        let deletions = self.records.iter().map(|spare| answer(self.arbiter.delete(*spare)));
+        join_all(deletions).await.into_iter().collect::<Result<(), _>>()?;
+        self.records.clear();
+        Ok(())
+    }
+
+    /// Runs `step` on `count` new records at once.
+    async fn with_records<T>(
+        &mut self,
+        count: usize,
+        step: impl AsyncFn(&Arc<dyn Arbiter>, NodeId) -> Result<T, Fault>,
+    ) -> Result<Vec<T>, Fault> {
+        self.clean_up().await?;
+        self.records.resize_with(count, || NodeId::spare(rand::random()));
+        let (arbiter, step) = (&self.arbiter, &step);
+        let steps = self.records.iter().map(|spare| async move {
+            answer(arbiter.open(*spare)).await?;
+            step(arbiter, *spare).await
+        });
+        let mut results = join_all(steps).await;
+        // A wrong answer counts, whatever else has failed.
+        if let Some(wrong) =
+            results.iter().position(|result| matches!(result, Err(Fault::Unfit(_))))
+        {
+            results.swap(0, wrong);
+            self.races = 0;
+        }
+        let cleaned = self.clean_up().await;
+        let values = results.into_iter().collect::<Result<Vec<T>, Fault>>()?;
+        cleaned.map(|()| values)
+    }
+}
+
+/// Checks that a command also works without a connection that is open already.
+pub async fn check_new_connection(setting: &ArbiterSetting) -> Result<(), Fault> {
+    let ArbiterSetting::Command(line) = setting else { return Ok(()) };
+    let command = Command::new(line).with_new_connections();
+    answer(command.read(UNOPENED)).await.map(drop)
+}
+
+async fn claim_once(arbiter: &Arc<dyn Arbiter>, spare: NodeId) -> Result<Duration, Fault> {
+    let start = Instant::now();
+    let record = answer(arbiter.claim(spare, FIRST)).await?;
+    require(record, Record::WonBy(FIRST), "the only claim of a record has lost")?;
+    Ok(start.elapsed())
+}
+
+async fn claim_twice(arbiter: &Arc<dyn Arbiter>, spare: NodeId) -> Result<(), Fault> {
+    claim_once(arbiter, spare).await?;
+    let won = Record::WonBy(FIRST);
+    require(answer(arbiter.claim(spare, SECOND)).await?, won, "a record was won twice")?;
+    require(answer(arbiter.read(spare)).await?, won, "a record has not kept its winner")
+}
+
+async fn claim_deleted(arbiter: &Arc<dyn Arbiter>, spare: NodeId) -> Result<(), Fault> {
+    require(answer(arbiter.read(spare)).await?, Record::Open, "a new record was not open")?;
+    answer(arbiter.delete(spare)).await?;
+    require(answer(arbiter.claim(spare, FIRST)).await?, Record::Missing, "a missing record was won")
+}
+
+async fn race(arbiter: &Arc<dyn Arbiter>, spare: NodeId) -> Result<(), Fault> {
+    let claim = |node| answer(arbiter.claim(spare, node));
+    let (first, second) = join(claim(FIRST), claim(SECOND)).await;
+    let (first, second) = (first?, second?);
+    let won = Record::WonBy(if first == Record::WonBy(FIRST) { FIRST } else { SECOND });
+    let why = "two claims at once did not get the same winner";
+    require(first, won, why).and(require(second, won, why))
+}
+
+async fn answer<T>(call: Call<'_, T>) -> Result<T, Fault> {
+    within(CALL_WITHIN, call).await.map_err(Fault::Failing)
+}
+
+fn require(found: Record, expected: Record, why: &str) -> Result<(), Fault> {
+    match found {
+        _ if found == expected => Ok(()),
+        // Anybody may empty the store at any time.
+        Record::Missing => Err(Fault::Failing("it has lost a record".to_owned())),
+        Record::Open | Record::WonBy(_) => Err(Fault::Unfit(why.to_owned())),
+    }
+}

@@ -1,0 +1,180 @@
+//! The thread that checks a director's arbiter, publishes its [`Approval`], and makes all calls to it.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use leasehold_dataplane::Sources;
+use leasehold_model::{Code, Condition, Config, Instance, Role};
+use leasehold_node_config::cluster_file::ArbiterSetting;
+use leasehold_node_core::arbiter::{Approval, Fault, Usage};
+use leasehold_node_core::report::Fact;
+use leasehold_node_core::timers::ARBITER_RETRY_AFTER;
+use leasehold_node_lease::ReportSender;
+use leasehold_node_lease::spare_vote::{self, Arbiter, ChosenArbiter};
+use leasehold_raft::identity::{Fingerprint, SavedFile};
+use leasehold_raft::node::RaftNode;
+use leasehold_raft::state::State;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::fitness::FitnessTest;
+use super::{driver, for_director, route};
+use crate::support::paced::Paced;
+use crate::support::{thread, wake};
+
+/// Each reload sends the setting again, even if it is the same.
+type Settings = watch::Receiver<Option<ArbiterSetting>>;
+
+pub(crate) struct Inputs {
+    pub(crate) raft: RaftNode,
+    pub(crate) incarnation: u64,
+    pub(crate) state: Paced<Arc<State>>,
+    pub(crate) sources: Sources,
+    pub(crate) data_dir: PathBuf,
+    pub(crate) report: ReportSender,
+}
+
+/// Starts the spare vote's task on the current runtime, and the thread if there is a cluster file.
+pub(crate) fn spawn(inputs: Inputs, file: Option<(PathBuf, Settings)>) -> anyhow::Result<()> {
+    let (chosen, mut receiver) = watch::channel(None);
+    let (raft, report) = (inputs.raft.clone(), inputs.report.clone());
+    tokio::spawn(async move {
+        // Before the first choice, the task would give up the spare for lack of an arbiter.
+        let _ = receiver.changed().await;
+        spare_vote::run(raft, receiver, report).await
+    });
+    let Some((cluster_file, settings)) = file else { return Ok(()) };
+    let run = async move || {
+        let loss = "the arbiter is tested again";
+        let passed = SavedFile::ARBITER.keep_saved(inputs.data_dir.clone(), loss);
+        Task { inputs, cluster_file, chosen, passed }.run(settings).await;
+    };
+    thread::spawn("arbiter", run).map(drop)
+}
+
+struct Task {
+    inputs: Inputs,
+    cluster_file: PathBuf,
+    chosen: watch::Sender<Option<ChosenArbiter>>,
+    /// The digest of the setting that has passed the test.
+    passed: watch::Sender<Option<String>>,
+}
+
+/// What the checks depend on, apart from the VIPs.
+#[derive(PartialEq)]
+struct Membership {
+    usage: Usage,
+    has_started: bool,
+    directors: Vec<(String, String)>,
+}
+
+impl Task {
+    async fn run(&self, mut settings: Settings) -> Option<()> {
+        loop {
+            let setting = settings.borrow_and_update().clone();
+            if let Some(setting) = setting {
+                self.follow(&setting, &mut settings).await?;
+            } else {
+                wake::if_changed(&self.passed, None);
+                self.publish(None, None);
+                settings.changed().await.ok()?;
+            }
+        }
+    }
+
+    /// Returns when the setting is replaced.
+    async fn follow(&self, setting: &ArbiterSetting, settings: &mut Settings) -> Option<()> {
+        let driver = driver(setting, &self.cluster_file, self.inputs.sources.clone());
+        let mut test = FitnessTest::new(driver.clone(), setting);
+        let arbiter = for_director(driver, setting);
+        let digest = Fingerprint::of(&serde_json::to_vec(&setting.keys()).ok()?).to_string();
+        let mut approval = Approval::new(self.passed.borrow().as_ref() == Some(&digest));
+        let mut next_check = Instant::now();
+        while settings.borrow().as_ref() == Some(setting) {
+            let (membership, config) = self.read_state();
+            let is_used = membership.usage == Usage::Used;
+            if !is_used && membership.has_started {
+                approval = Approval::new(false);
+            }
+            wake::if_changed(&self.passed, approval.has_passed().then(|| digest.clone()));
+            // A starting daemon may yet find a spare in its log.
+            match is_used || approval.has_passed() {
+                true => self.publish(Some(arbiter.clone()), approval.condition()),
+                false => self.publish(None, membership.usage.condition()),
+            }
+            let (is_due, has_passed) = (is_used && !approval.is_unfit(), approval.has_passed());
+            let check = async {
+                if !is_due {
+                    drop(test.clean_up().await);
+                    return std::future::pending::<Result<(), Fault>>().await;
+                }
+                sleep_until(next_check).await;
+                route::check(setting, &config, &membership.directors).await?;
+                if has_passed {
+                    return test.run_without_races().await;
+                }
+                test.run(None).await.map(|_| tracing::info!("the arbiter has passed its test"))
+            };
+            next_check = tokio::select! {
+                result = check => Instant::now() + approval.handle_check(result),
+                changed = self.next_change(&membership, &config) => changed.map(|()| Instant::now())?,
+                reloaded = settings.changed() => {
+                    approval.handle_reload();
+                    reloaded.ok().map(|()| Instant::now())?
+                }
+            };
+        }
+        tokio::spawn(async move { test.clean_up().await });
+        Some(())
+    }
+
+    fn read_state(&self) -> (Membership, Arc<Config>) {
+        let Inputs { raft, incarnation, state, .. } = &self.inputs;
+        let state = state.borrow().clone();
+        let directors = state.members.iter().filter(|(_, member)| member.role == Role::Director);
+        let directors = directors.flat_map(|(node, member)| {
+            let addresses = state.spare_addresses_of(*node).iter().chain([&member.address]);
+            addresses.map(|address| (member.name.clone(), address.clone()))
+        });
+        let membership = Membership {
+            usage: Usage::of(&state, &raft.members().voter_sets, raft.node(), *incarnation),
+            has_started: state.has_start(raft.node(), *incarnation),
+            directors: directors.collect(),
+        };
+        (membership, state.config.clone())
+    }
+
+    /// Waits until the membership or the VIPs differ.
+    async fn next_change(&self, known: &Membership, config: &Arc<Config>) -> Option<()> {
+        let (mut states, mut compared) = (self.inputs.state.clone(), config.clone());
+        loop {
+            let (membership, config) = self.read_state();
+            let has_same_vips = Arc::ptr_eq(&config, &compared) || vips(&config) == vips(&compared);
+            if membership != *known || !has_same_vips {
+                return Some(());
+            }
+            compared = config;
+            tokio::select! {
+                changed = states.changed() => changed.ok()?,
+                // Without a quorum, the voters in the log do not reach the state.
+                () = sleep(ARBITER_RETRY_AFTER), if !known.has_started => {}
+            }
+        }
+    }
+
+    fn publish(&self, arbiter: Option<Arc<dyn Arbiter>>, condition: Option<Condition>) {
+        let is_approved = condition.is_none();
+        if self.inputs.report.send(Fact::ArbiterTest(condition.clone()))
+            && let Some(fault) = condition.filter(|found| found.code != Code::ArbiterUntested)
+        {
+            tracing::warn!("{}", fault.text());
+        }
+        self.chosen.send_replace(arbiter.map(|arbiter| ChosenArbiter { arbiter, is_approved }));
+    }
+}
+
+fn vips(config: &Config) -> BTreeSet<IpAddr> {
+    config.instances.values().flat_map(Instance::vips).map(|vip| vip.address).collect()
+}
