@@ -34,7 +34,7 @@ enum Case {
         /// Check only this scope, such as revocation or voters; docs/contributors/jepsen.md lists them
         #[arg(long)]
         scope: Option<Scope>,
-        /// Number of time steps to explore; the run time grows steeply with it
+        /// Number of time steps to explore, or of terms in a log scope; the run time grows steeply with it
         #[arg(long)]
         horizon: Option<u64>,
         /// Number of further entries to try at every position of the scope's logs

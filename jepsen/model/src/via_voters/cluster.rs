@@ -1,6 +1,6 @@
 //! The model's state, and the properties that every state must satisfy.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use leasehold_raft_core::lease::{Promise, RenewalId};
@@ -23,6 +23,8 @@ pub(super) struct Cluster {
     pub(super) nodes: Vec<Arc<Node>>,
     /// In a slow network a message stays here after its delivery, so it can be repeated.
     pub(super) network: BTreeSet<Message>,
+    /// The arbiter's winner for each of the log's spares that has one.
+    pub(super) winners: BTreeMap<usize, Name>,
     /// How many renewals were sent.
     pub(super) renewals: u8,
     pub(super) is_over: bool,
@@ -74,6 +76,7 @@ impl Run<'_> {
             proposed: 0,
             nodes: nodes.collect(),
             network: BTreeSet::new(),
+            winners: BTreeMap::new(),
             renewals: 0,
             is_over: false,
             history: History::default(),
@@ -95,6 +98,7 @@ impl Run<'_> {
 
     /// Checks that a director's fence is open only within a ttl of promises by a quorum, or of a
     /// leader's approval. The voters may be those of any state that the director has applied.
+    /// Its own promise counts again for each spare that the arbiter has awarded to it.
     pub(super) fn has_quorums(self, cluster: &Cluster) -> bool {
         let is_long = self.log.start.ttl == LONG || self.log.items.contains(&Item::Retime(LONG));
         let ttl = if is_long { LONG } else { SHORT };
@@ -102,9 +106,13 @@ impl Run<'_> {
         DIRECTORS.into_iter().all(|name| {
             let promised = cluster.history.promised[name as usize];
             let recent = NAMES.into_iter().filter(|voter| is_recent(promised[*voter as usize]));
+            let won = cluster
+                .winners
+                .iter()
+                .filter(|(_, winner)| **winner == name && is_recent(promised[name as usize]));
+            let recent = recent.map(Name::id).chain(won.map(|(spare, _)| self.log.spares[*spare]));
             let has_majority = |voters: &BTreeSet<NodeId>| {
-                2 * recent.clone().filter(|voter| voters.contains(&voter.id())).count()
-                    > voters.len()
+                2 * recent.clone().filter(|voter| voters.contains(voter)).count() > voters.len()
             };
             let node = cluster.node(name);
             let states = &self.log.states[..=node.applied];

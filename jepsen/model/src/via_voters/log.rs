@@ -5,7 +5,7 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use leasehold_raft_core::lease::Timing;
+use leasehold_raft_core::lease::{Timing, spare_among};
 use leasehold_raft_core::model::{Config, Epoch, GroupId, Instance, NodeId, Role, Scope, Vip};
 use leasehold_raft_core::state::{Cause, Command, Entry, FORMAT, Member, State, TimingSource};
 
@@ -48,6 +48,12 @@ pub(super) enum Item {
     Retired,
     /// Raft's joint entry that adds the node to the voters, or removes it.
     Joint(Name),
+    /// The joint entry from a sole voter to both directors and a new spare.
+    Arm,
+    /// The joint entry from an armed pair to this sole voter.
+    Disarm(Name),
+    /// Ends the joint set of a spare in its old voters.
+    Revert,
     /// Raft's entry that completes a change of voters.
     Complete,
     /// Changes the ttl to this number of ticks.
@@ -91,6 +97,8 @@ pub(super) struct Log {
     pub(super) conditions: Vec<Condition>,
     /// The state at each position.
     pub(super) states: Vec<State>,
+    /// The spares that vote in any of the states, oldest first.
+    pub(super) spares: Vec<NodeId>,
     /// What each director takes from the state at each position.
     views: Vec<[View; 2]>,
 }
@@ -122,14 +130,25 @@ impl Log {
             append(&mut state, *item, timing(start.ttl), 0)?;
         }
         let (mut states, mut conditions) = (vec![state.clone()], Vec::new());
-        for (position, item) in items.iter().enumerate() {
-            let membership = items[..position].iter().rposition(|item| *item == Item::Complete);
+        for item in items {
+            let membership = states.windows(2).rposition(|step| step[0].voters != step[1].voters);
             let membership = membership.map_or(0, |at| at + 1);
             conditions.push(append(&mut state, *item, timing(start.ttl), membership)?);
             states.push(state.clone());
         }
         let views = states.iter().map(|state| DIRECTORS.map(|name| view(state, name))).collect();
-        Some(Self { start, slow: Name::A, items: items.to_vec(), conditions, states, views })
+        let mut spares: Vec<_> =
+            states.iter().filter_map(|state| spare_among(&state.voters)).collect();
+        spares.dedup();
+        Some(Self {
+            start,
+            slow: Name::A,
+            items: items.to_vec(),
+            conditions,
+            states,
+            spares,
+            views,
+        })
     }
 
     pub(super) fn with_slow(&self, slow: Name) -> Self {
@@ -212,16 +231,15 @@ fn founded(start: Start) -> State {
 /// voters.
 fn append(state: &mut State, item: Item, first: Timing, membership: usize) -> Option<Condition> {
     let (command, condition) = match item {
-        Item::Joint(name) => {
-            let [old] = state.voters.as_slice() else { return None };
-            let new = old ^ &BTreeSet::from([name.id()]);
-            let sets = (!new.is_empty()).then(|| vec![old.clone(), new])?;
-            state.apply_voters(state.applied + 1, sets);
-            return Some(Condition::VotersSettled(membership));
-        }
-        Item::Complete => {
-            state.apply_voters(state.applied + 1, vec![state.voters.get(1)?.clone()]);
-            return Some(Condition::None);
+        Item::Joint(_) | Item::Arm | Item::Disarm(_) | Item::Revert | Item::Complete => {
+            // openraft ends its own joint sets at once.
+            let waits = item != Item::Complete || spare_among(&state.voters).is_some();
+            state.apply_voters(state.applied + 1, next_voters(state, item)?);
+            return Some(if waits {
+                Condition::VotersSettled(membership)
+            } else {
+                Condition::None
+            });
         }
         Item::Grant(name) => (grant(state, view(state, name).group?, name)?, Condition::None),
         Item::GrantWeb(name) => {
@@ -270,6 +288,25 @@ fn append(state: &mut State, item: Item, first: Timing, membership: usize) -> Op
         || matches!(item, Item::Switch | Item::Retime(_) | Item::Started(_) | Item::Move);
     apply(state, command);
     is_modelled.then_some(condition)
+}
+
+/// The voter sets after `item`, unless it is no possible change of the voters.
+fn next_voters(state: &State, item: Item) -> Option<Vec<BTreeSet<NodeId>>> {
+    let has_spare = spare_among(&state.voters).is_some();
+    let armed = BTreeSet::from([Name::A.id(), Name::B.id(), NodeId::spare(state.applied)]);
+    match (item, state.voters.as_slice()) {
+        (Item::Joint(name), [old]) if !has_spare => {
+            let new = old ^ &BTreeSet::from([name.id()]);
+            (!new.is_empty()).then(|| vec![old.clone(), new])
+        }
+        (Item::Arm, [old]) if old.len() == 1 && old.is_subset(&armed) => {
+            Some(vec![old.clone(), armed])
+        }
+        (Item::Disarm(name), [old]) if has_spare => Some(vec![old.clone(), [name.id()].into()]),
+        (Item::Revert, [old, _]) if has_spare => Some(vec![old.clone()]),
+        (Item::Complete, [_, new]) => Some(vec![new.clone()]),
+        _ => None,
+    }
 }
 
 fn apply(state: &mut State, command: Command) {

@@ -11,6 +11,7 @@
 //! * *Time* passes in ticks. A ttl is one tick or two.
 //! * *The configuration* has one address, because addresses do not affect each other.
 //! * *A dead daemon* is a silent one, until its guard or its next start closes the fence.
+//! * *A pair's arbiter* names one winner for each spare. Either director may claim at any time.
 //!
 //! # What keeps the state space small
 //!
@@ -26,6 +27,8 @@
 //!   that, a node may act on a cleared state as late as it likes.
 //! * A director renews freely only while it has a lease to lose. Any director may also renew with
 //!   all voters and open its fence, and that ends the run.
+//! * A claim takes effect when its win is first used, which may be late or never. Until then it could
+//!   only make the peer lose.
 //!
 //! The scope `network` does without the second reduction. There every renewal and every promise
 //! may be lost, delayed, reordered and repeated.
@@ -37,6 +40,7 @@ mod node;
 mod planted;
 mod possible;
 mod scope;
+mod spare_vote;
 mod steps;
 #[cfg(test)]
 mod tests;
@@ -101,7 +105,7 @@ impl Model for Protocol {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        vec![
+        let mut properties = vec![
             Property::always(ONE_ANSWERER, |model: &Self, state: &Self::State| {
                 state.iter().all(|cluster| model.run(cluster.log).one_answerer(cluster))
             }),
@@ -114,7 +118,10 @@ impl Model for Protocol {
                     state.iter().any(|cluster| model.run(cluster.log).changed_hands(cluster))
                 },
             ),
-        ]
+        ];
+        let goals = self.scope.goals.iter();
+        properties.extend(goals.map(|(name, is_reached)| Property::sometimes(name, *is_reached)));
+        properties
     }
 }
 

@@ -5,7 +5,8 @@ use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use leasehold_raft_core::lease::{
-    Clearance, Holder, HolderCommand, Promise, RenewalId, Renewer, Timing, Voter,
+    Clearance, Holder, HolderCommand, Promise, RenewalId, Renewer, StandIn, Timing, Voter,
+    spare_among,
 };
 use leasehold_raft_core::model::{BootNanos, GroupId};
 use leasehold_raft_core::state::State;
@@ -95,7 +96,23 @@ impl Node {
             }
             (Some(_), None) | (None, Some(_) | None) => self.act(run, now),
         }
+        if run.has(Fault::OldWinCounts)
+            && let Some((won, spare)) = self.stand_in().zip(spare_among(&state.voters))
+            && won.spare < spare
+        {
+            self.handle_win(StandIn { spare, ..won });
+        }
         self.end_waits(now);
+    }
+
+    pub(super) fn handle_win(&mut self, stand_in: StandIn) {
+        if let Some(renewals) = &mut self.renewals {
+            Arc::make_mut(&mut renewals.renewer).handle_win(stand_in);
+        }
+    }
+
+    pub(super) fn stand_in(&self) -> Option<StandIn> {
+        self.renewals.as_ref()?.renewer.stand_in()
     }
 
     /// Takes the leases and addresses of the newest state.
@@ -162,7 +179,15 @@ impl Node {
         }
         let renewer = Arc::make_mut(&mut renewals.renewer);
         renewer.handle_promise(from.id(), &promise, state);
-        if run.has(Fault::OnePromise) {
+        if run.has(Fault::RenewWhileClaiming)
+            && from == self.name
+            && let Some(spare) = spare_among(&state.voters)
+        {
+            renewer.handle_promise(spare, &promise, state);
+        }
+        let is_joint_winner =
+            from == self.name && renewer.stand_in().is_some() && state.voters.len() > 1;
+        if run.has(Fault::OnePromise) || (run.has(Fault::WinIsQuorum) && is_joint_winner) {
             run.log.names().for_each(|voter| renewer.handle_promise(voter.id(), &promise, state));
         }
     }
@@ -171,6 +196,12 @@ impl Node {
         let state = self.state(run);
         let Some(renewals) = &mut self.renewals else { return };
         let renewer = Arc::make_mut(&mut renewals.renewer);
+        if run.has(Fault::SilentSpareHasWaited)
+            && from == self.name
+            && let Some(spare) = spare_among(&state.voters)
+        {
+            renewer.handle_clearance(spare, clearance, state);
+        }
         if run.has(Fault::ClearedBeyondApplied) {
             let uncapped = State { applied: u64::MAX, ..state.clone() };
             renewer.handle_clearance(from.id(), clearance, &uncapped);

@@ -4,14 +4,14 @@ use stateright::{Checker, HasDiscoveries};
 
 use super::clock::SHORT;
 use super::log::Item::{
-    Complete, Expire, Grant, GrantWeb, Joint, Move, Release, Retime, Retired, Shortened, Started,
-    Switch,
+    Arm, Complete, Disarm, Expire, Grant, GrantWeb, Joint, Move, Release, Retime, Retired, Revert,
+    Shortened, Started, Switch,
 };
 use super::log::Name::{A, B, C};
 use super::log::{Item, Log};
 use super::scope::{
-    GUARD, KERNEL, NETWORK, RETIRING, REVOCATION, SHORTER_TTL, SWITCH, Scope, VOTER_RESTARTS,
-    VOTERS, bounds,
+    GUARD, KERNEL, NETWORK, PAIR, PAIR_JOINT, PAIR_REARMING, PAIR_RESTARTS, RETIRING, REVOCATION,
+    SHORTER_TTL, SWITCH, Scope, TWO_SPARES, VOTER_RESTARTS, VOTERS, bounds,
 };
 use super::{ONE_ANSWERER, Protocol};
 use crate::report::{Found, Report};
@@ -59,6 +59,22 @@ pub(super) enum Fault {
     RetiringIgnored,
     /// A lease opens before the kernel reflects its grant.
     OpenBeforeKernel,
+    /// A holder counts its own promise for a spare that it has not won.
+    RenewWhileClaiming,
+    /// A win counts for a later spare too.
+    OldWinCounts,
+    /// A winner's own promise counts in both halves of a joint set.
+    WinIsQuorum,
+    /// A director counts its own wait for a spare that it has not won.
+    SilentSpareHasWaited,
+    /// The spare enters without a joint set.
+    NoJointIn,
+    /// The spare leaves without a joint set.
+    NoJointOut,
+    /// The joint set of a spare ends before it is cleared.
+    HastyJointEnd,
+    /// A winner does not wait out its own promises.
+    WinnerSkipsWait,
 }
 
 /// A bug, with an outline of a scope and a last tick that are enough to find it.
@@ -71,7 +87,7 @@ pub(crate) struct Plant {
 
 const TWO_CHANGES: &[Item] = &[Joint(A), Complete, Joint(C), Complete, Grant(B)];
 
-pub(crate) const PLANTS: [Plant; 20] = [
+pub(crate) const PLANTS: [Plant; 30] = [
     plant(Fault::DeadlineFromArrival, &NETWORK, &[Grant(B)], 2),
     plant(Fault::NoMustKnow, &REVOCATION, &[Grant(B)], 0),
     plant(Fault::OnePromise, &REVOCATION, &[Grant(B)], 0),
@@ -92,6 +108,16 @@ pub(crate) const PLANTS: [Plant; 20] = [
     plant(Fault::RetiringIgnored, &RETIRING, &[Move, Retired], 0),
     plant(Fault::OpenBeforeKernel, &KERNEL, &[Grant(B), Move, GrantWeb(A)], 0),
     plant(Fault::NoSwitchWait, &SWITCH, &[Switch, Grant(B)], 0),
+    plant(Fault::RenewWhileClaiming, &PAIR, &[Grant(B)], 0),
+    plant(Fault::OldWinCounts, &PAIR_REARMING, TWO_SPARES, 0),
+    plant(Fault::WinIsQuorum, &PAIR_JOINT, &[Arm, Revert, Grant(B)], 0),
+    plant(Fault::SilentSpareHasWaited, &PAIR, &[Grant(B)], 0),
+    plant(Fault::NoJointIn, &PAIR_JOINT, &[Arm, Complete, Grant(B)], 0),
+    plant(Fault::NoJointOut, &PAIR_JOINT, &[Disarm(B), Complete, Grant(B)], 0),
+    plant(Fault::HastyJointEnd, &PAIR_JOINT, &[Arm, Complete, Grant(B)], 0),
+    plant(Fault::HastyJointEnd, &PAIR_JOINT, &[Disarm(B), Complete, Grant(B)], 0),
+    plant(Fault::WinnerSkipsWait, &PAIR, &[Grant(B)], 0),
+    plant(Fault::ForgetfulVoter, &PAIR_RESTARTS, &[Started(B), Grant(B)], 0),
 ];
 
 const fn plant(
@@ -106,7 +132,12 @@ const fn plant(
 /// Searches breadth first, so that the counterexample is close to the shortest.
 pub(crate) fn find_counterexample(plant: &Plant) -> Found {
     let Plant { fault, scope, outline, horizon } = *plant;
-    let logs: Vec<Log> = scope.logs(0).into_iter().filter(|log| log.items == outline).collect();
+    let mut logs: Vec<Log> = scope.logs(0).into_iter().filter(|log| log.items == outline).collect();
+    if matches!(fault, Fault::NoJointIn | Fault::NoJointOut) {
+        for state in logs.iter_mut().flat_map(|log| &mut log.states) {
+            state.voters = state.voters.pop().into_iter().collect();
+        }
+    }
     let bounds = bounds(0, horizon, 1);
     let protocol = Protocol { scope, bounds, fault: Some(fault), logs };
     let report = Report::of(protocol, scope.name.to_owned(), bounds.to_string(), |checker| {

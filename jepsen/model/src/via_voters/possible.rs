@@ -39,13 +39,16 @@ impl Run<'_> {
     fn possible_for_director(self, cluster: &Cluster, node: &Node, actions: &mut Vec<Action>) {
         let name = node.name;
         let has_news = self.log.view(node.applied, name) != self.log.view(node.acted, name);
-        let is_hasty = self.has(Fault::ActOnUncleared) || self.has(Fault::OnlyGrantsWait);
+        let is_hasty = self.has(Fault::ActOnUncleared)
+            || self.has(Fault::OnlyGrantsWait)
+            || (self.has(Fault::WinnerSkipsWait) && node.stand_in().is_some());
         if has_news && (node.may_act(self) || is_hasty) {
             actions.push(Action::Act(name));
         }
         if node.programmed < node.acted {
             actions.push(Action::Program(name));
         }
+        actions.extend(self.possible_wins(cluster, node));
         let may_renew =
             cluster.renewals < self.bounds.renewals && self.log.takes_from(name, node.programmed);
         if node.renewals.is_none() {
@@ -123,7 +126,9 @@ impl Run<'_> {
                 nodes.clone().any(|node| node.name.id() == *holder && reflects(node))
             }),
             Condition::VotersSettled(position) => {
+                let is_joint = self.log.states[*position].voters.len() > 1;
                 self.has(Fault::HastyVoterChange)
+                    || (self.has(Fault::HastyJointEnd) && is_joint)
                     || nodes.any(|node| node.applied >= *position && is_settled(node))
             }
             Condition::TimingSettled(index) => {

@@ -5,11 +5,15 @@ use std::fmt;
 
 use super::clock::{LONG, SHORT};
 use super::log::Item::{
-    Complete, Expire, Grant, GrantWeb, Joint, Move, Release, Remove, RemoveWeb, Retime, Retired,
-    Share, Shortened, Started, Switch,
+    Arm, Complete, Disarm, Expire, Grant, GrantWeb, Joint, Move, Release, Remove, RemoveWeb,
+    Retime, Retired, Revert, Share, Shortened, Started, Switch,
 };
 use super::log::Name::{A, B, C, D};
 use super::log::{Item, Log, Start};
+use super::spare_vote::{
+    BOTH_WIN, EARLIER_PROMISE_COUNTS, Goal, JOINT_SET_REVERTED, RESTARTED_STANDBY_TAKES_OVER,
+    STANDBY_TAKES_OVER, WIN_FORGOTTEN,
+};
 use crate::Limits;
 
 /// A family of logs, and the events that are explored with each of them.
@@ -26,6 +30,8 @@ pub(crate) struct Scope {
     pub(super) has_slow_kernels: bool,
     /// A release may come from the guard of a dead daemon.
     pub(super) has_guards: bool,
+    /// What must happen in some run, apart from a change of the holder.
+    pub(super) goals: &'static [Goal],
     /// The bounds of the command line.
     pub(crate) deep: Bounds,
 }
@@ -40,7 +46,7 @@ pub(crate) struct Bounds {
     pub(super) renewals: u8,
 }
 
-pub(crate) const SCOPES: [&Scope; 13] = [
+pub(crate) const SCOPES: [&Scope; 20] = [
     &REVOCATION,
     &NETWORK,
     &SUCCESSION,
@@ -54,6 +60,13 @@ pub(crate) const SCOPES: [&Scope; 13] = [
     &KERNEL,
     &SHARES,
     &SWITCH,
+    &PAIR,
+    &PAIR_NETWORK,
+    &PAIR_JOINT,
+    &PAIR_RESTARTS,
+    &PAIR_REARMING,
+    &PAIR_VOTERS,
+    &PAIR_MIXED,
 ];
 
 const USUAL: Start = Start { nodes: 3, voters: &[A, B, C], ttl: SHORT, items: &[Switch] };
@@ -61,6 +74,9 @@ const LONG_TTL: Start = Start { ttl: LONG, ..USUAL };
 const ONLY_C_VOTES: Start = Start { voters: &[C], ..USUAL };
 const OLD_PROTOCOL: Start = Start { items: &[], ..USUAL };
 const SHARED: Start = Start { items: &[Switch, Share, Retired, Grant(A), Grant(B)], ..USUAL };
+const HOLDER_VOTES: Start = Start { nodes: 2, voters: &[A], ..USUAL };
+const STANDBY_VOTES: Start = Start { voters: &[B], ..HOLDER_VOTES };
+const ARMED: Start = Start { items: &[Switch, Arm, Complete], ..HOLDER_VOTES };
 
 pub(super) const REVOCATION: Scope = Scope {
     name: "revocation",
@@ -73,6 +89,7 @@ pub(super) const REVOCATION: Scope = Scope {
     has_slow_network: false,
     has_slow_kernels: false,
     has_guards: false,
+    goals: &[],
     deep: bounds(0, 5, 4),
 };
 
@@ -209,6 +226,87 @@ pub(super) const SWITCH: Scope = Scope {
     further: &[Started(C), Retime(LONG), Joint(C), Complete, Move, Expire(A)],
     deep: bounds(1, 2, 1),
     ..REVOCATION
+};
+
+pub(super) const PAIR: Scope = Scope {
+    name: "pair",
+    outlines: &[
+        (ARMED, &[Grant(B)]),
+        (ARMED, &[Grant(B), Grant(A)]),
+        (ARMED, &[Grant(B), Disarm(B), Complete]),
+    ],
+    further: &[Arm, Disarm(A), Disarm(B), Complete, Revert, Grant(A), Started(A), Started(B)],
+    goals: &[STANDBY_TAKES_OVER, EARLIER_PROMISE_COUNTS],
+    deep: bounds(0, 4, 3),
+    ..REVOCATION
+};
+
+const PAIR_NETWORK: Scope = Scope {
+    name: "pair-network",
+    outlines: &[
+        (ARMED, &[Grant(B), Disarm(B), Complete]),
+        (HOLDER_VOTES, &[Arm, Complete, Grant(B)]),
+    ],
+    has_slow_network: true,
+    deep: bounds(0, 2, 2),
+    ..PAIR
+};
+
+pub(super) const PAIR_JOINT: Scope = Scope {
+    name: "pair-joint",
+    outlines: &[
+        (HOLDER_VOTES, &[Arm, Complete, Grant(B)]),
+        (HOLDER_VOTES, &[Arm, Grant(B), Revert]),
+        (STANDBY_VOTES, &[Arm, Revert, Grant(B)]),
+        (ARMED, &[Disarm(A), Revert, Grant(B)]),
+        (ARMED, &[Disarm(A), Complete, Grant(B)]),
+        (ARMED, &[Disarm(B), Complete, Grant(B)]),
+    ],
+    goals: &[STANDBY_TAKES_OVER, JOINT_SET_REVERTED],
+    deep: bounds(0, 4, 2),
+    ..PAIR
+};
+
+pub(super) const PAIR_RESTARTS: Scope = Scope {
+    name: "pair-restarts",
+    outlines: &[
+        (ARMED, &[Started(B), Grant(B)]),
+        (ARMED, &[Grant(B), Started(A)]),
+        (ARMED, &[Release(A), Started(A)]),
+        (ARMED, &[Disarm(B), Started(B), Complete, Grant(B)]),
+    ],
+    has_guards: true,
+    goals: &[WIN_FORGOTTEN, RESTARTED_STANDBY_TAKES_OVER],
+    ..PAIR_JOINT
+};
+
+pub(super) const TWO_SPARES: &[Item] = &[Disarm(A), Complete, Arm, Complete, Grant(B)];
+
+pub(super) const PAIR_REARMING: Scope = Scope {
+    name: "pair-rearming",
+    outlines: &[(ARMED, TWO_SPARES), (ARMED, &[Disarm(B), Complete, Arm, Complete, Grant(B)])],
+    goals: &[BOTH_WIN],
+    deep: bounds(0, 4, 2),
+    ..PAIR
+};
+
+const PAIR_VOTERS: Scope = Scope {
+    name: "pair-voters",
+    outlines: &[
+        (Start { voters: &[A, B], ..HOLDER_VOTES }, &[Joint(A), Complete, Arm, Complete, Grant(B)]),
+        (Start { nodes: 3, ..ARMED }, &[Disarm(B), Complete, Joint(C), Complete, Grant(B)]),
+    ],
+    goals: &[],
+    deep: bounds(0, 4, 1),
+    ..PAIR
+};
+
+const PAIR_MIXED: Scope = Scope {
+    name: "pair-mixed",
+    outlines: &[(HOLDER_VOTES, &[Grant(B)]), (STANDBY_VOTES, &[Grant(B)]), (ARMED, &[Grant(B)])],
+    goals: &[EARLIER_PROMISE_COUNTS],
+    deep: bounds(2, 4, 1),
+    ..PAIR
 };
 
 pub(super) const fn bounds(entries: usize, horizon: u64, renewals: u8) -> Bounds {

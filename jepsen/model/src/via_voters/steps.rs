@@ -43,6 +43,8 @@ pub(super) enum Action {
     },
     /// The daemon starts again, from the state that it had at the start of the run.
     Restart(Name),
+    /// The arbiter has named the director for the spare with this number, and the win is used.
+    Win(Name, usize),
     /// A leader approves the director's renewal under the old protocol.
     RenewWithLeader(Name),
     /// The leader proposes the switch from the old protocol.
@@ -99,6 +101,10 @@ impl Run<'_> {
             Action::Restart(name) => self.at(cluster, name, |node| {
                 *node = Node::new(self, name, node.incarnation + 1, now(name));
             }),
+            Action::Win(name, spare) => {
+                cluster.winners.insert(spare, name);
+                self.at(cluster, name, |node| node.handle_win(self.stand_in(name, spare)));
+            }
             Action::RenewWithLeader(name) => {
                 let state = &self.log.states[cluster.committed()];
                 self.at(cluster, name, |node| node.renew_with_leader(state, now(name)));
@@ -112,8 +118,8 @@ impl Run<'_> {
 
     /// Does what follows from a step at once. `before` has the clearances before the step.
     fn finish_step(self, cluster: &mut Cluster, action: &Action, before: [Clearance; NAMES.len()]) {
-        // A new state may have other voters, or lift the limit on `cleared`.
-        if let Action::Apply(name, _) | Action::Restart(name) = *action {
+        // A new state may have other voters, or lift the limit on `cleared`. A win adds a voter's wait.
+        if let Action::Apply(name, _) | Action::Restart(name) | Action::Win(name, _) = *action {
             self.hear_all(cluster, name);
         }
         if clearances(cluster) != before {

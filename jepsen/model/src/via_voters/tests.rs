@@ -19,7 +19,7 @@ fn every_planted_bug_gives_two_answerers() {
         let found = find_counterexample(plant);
         let broken = found.report.counterexample().map(|(property, _)| property);
         assert_eq!(broken, Some(ONE_ANSWERER), "{found}");
-        if found.fault == "OnePromise" {
+        if ["OnePromise", "RenewWhileClaiming"].contains(&found.fault.as_str()) {
             assert!(found.report.to_string().contains("no lease without a quorum: BROKEN"));
         }
     }
