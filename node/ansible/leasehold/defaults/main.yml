@@ -16,6 +16,8 @@ leasehold_config: ""
 leasehold_timing: ""
 # auto, fixed or dynamic. If it is empty, the role leaves the quorum alone.
 leasehold_quorum: ""
+# For a pair, the keys of [cluster.arbiter]. The role does not install the files that they name.
+leasehold_arbiter: {}
 # Whether a restart needs the consent of `leasehold ok-to-stop`. A sole director never gets it, nor does
 # the holder of an instance with follow_role.
 leasehold_require_ok_to_stop: "{{ leasehold_directors | length > 1 }}"

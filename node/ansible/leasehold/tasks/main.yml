@@ -86,6 +86,14 @@
     mode: "0600"
   when: not leasehold_is_witness
 
+# Each director reads the arbiter from its own file, so `apply` does not change it.
+- name: Make the directors read their arbiter
+  ansible.builtin.command: leasehold reload
+  changed_when: false
+  when:
+    - not leasehold_is_witness and not ansible_check_mode
+    - leasehold_arbiter | length > 0 or '[cluster.arbiter]' in leasehold_old_file.content | default('') | b64decode
+
 - name: Report the restarts that were refused
   ansible.builtin.fail:
     msg: >-
