@@ -4,6 +4,7 @@
 //! of its succession, by which one of the two clusters yields when they meet. Until they meet, both may
 //! serve. Therefore nothing is changed until the operator has typed the names of the lost members.
 
+mod spare_vote;
 mod survivors;
 
 use std::collections::BTreeSet;
@@ -29,7 +30,7 @@ use leasehold_raft::state::{AlertLog, Member, Predecessor, State, Succession};
 use leasehold_raft::store::{self, StoreContents};
 
 use super::need_root;
-use super::units::how_to_start;
+use super::units::{self, how_to_start};
 
 #[derive(Debug, Args)]
 pub(super) struct Recover {
@@ -40,6 +41,9 @@ pub(super) struct Recover {
     #[arg(long, value_name = "NODE=HOST:PORT", num_args = 1.., value_parser = node_and_address,
           conflicts_with = "listen")]
     pub(super) address: Vec<(String, String)>,
+    /// The cluster file that names a pair's arbiter, if it is not at the default path.
+    #[arg(long, value_name = "FILE", conflicts_with = "address")]
+    cluster_file: Option<PathBuf>,
 }
 
 fn node_and_address(argument: &str) -> Result<(String, String), String> {
@@ -62,6 +66,7 @@ pub(super) fn recover(data_dir: &Path, args: &Recover) -> anyhow::Result<()> {
         check_address(&listen)?;
         own_address::check_here(&listen)?;
     }
+    let file = args.cluster_file.clone().or_else(|| units::cluster_file(data_dir));
     // Canonicalize the path. Sibling directories are named after its last component, which could
     // otherwise be `..`.
     let data_dir = &data_dir.canonicalize().with_context(|| data_dir.display().to_string())?;
@@ -82,7 +87,12 @@ pub(super) fn recover(data_dir: &Path, args: &Recover) -> anyhow::Result<()> {
         found.notes.iter().for_each(|note| out::note(note));
         warn_if_unconfirmed(found.newer.as_ref().unwrap_or(&survey.state));
         warn_if_address_missing(&listen, &survey.state);
+        let spare =
+            spare_vote::inspect(file.as_deref(), &survey.state, directory.settings().node).await;
         confirm(&others, &survey.state)?;
+        if let Some(spare) = spare {
+            spare.claim(&survey.state).await?;
+        }
         let (path, cluster) = rebuild(data_dir, &directory, &survey, found.newer.as_ref(), listen)?;
         remove_old_fence(&pin_dir(&directory.identity())).await?;
         swap(data_dir, directory.settings(), &path, &cluster)

@@ -1,6 +1,7 @@
 //! The cluster and its members: founding, joining, addresses, certificates, storage and recovery.
 
 mod address;
+mod armed_maintenance;
 mod bootstrap;
 mod certificate;
 mod cluster_file;
