@@ -67,6 +67,12 @@ impl LastSync {
         result
     }
 
+    /// Whether the current write has taken more than two seconds.
+    #[must_use]
+    pub fn is_stalled(&self) -> bool {
+        self.recent() > Self::LONGEST
+    }
+
     /// The duration of the last write, up to two seconds, or of the current write if that is longer.
     pub fn recent(&self) -> Duration {
         let took = Duration::from_nanos(self.took.load(Ordering::Relaxed)).min(Self::LONGEST);

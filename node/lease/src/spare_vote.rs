@@ -12,6 +12,7 @@ use leasehold_node_core::spare_vote::{
 };
 use leasehold_node_core::timers::{ARBITER_CALL_WITHIN, CLAIM_WITHIN};
 use leasehold_raft::clock::boot_now;
+use leasehold_raft::latency::LOG_SYNC;
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{Command, SpareChange, State};
 use tokio::sync::watch;
@@ -31,6 +32,9 @@ pub trait Arbiter: Send + Sync {
 
     /// Makes `node` the winner in one atomic step, if the record exists and is open. Returns the record
     /// as it is then. A winner must be durable before any call returns it.
+    ///
+    /// The step must follow a reply from the store within this call. Otherwise a director that sends
+    /// but receives nothing would take the vote, and never learn of it.
     fn claim(&self, spare: NodeId, node: NodeId) -> Call<'_, Record>;
 
     fn read(&self, spare: NodeId) -> Call<'_, Record>;
@@ -88,7 +92,7 @@ struct Task {
     keeper: SpareKeeper,
     calls: JoinSet<Event>,
     /// The spare that this director has confirmed, and its arbiter. A new setting does not replace that
-    /// arbiter until the spare has left.
+    /// arbiter until the spare has left, unless that arbiter fails.
     counted_on: Option<(NodeId, Arc<dyn Arbiter>)>,
     condition: Option<Condition>,
 }
@@ -125,7 +129,9 @@ impl Task {
             can_commit: raft.can_commit(),
             is_peer_ready: state.armable_pair().is_some_and(|pair| pair.iter().all(is_ready)),
             can_serve,
-            may_lead: !is_leaving && raft.status().last_log >= Some(raft.known_committed()),
+            may_lead: !is_leaving
+                && !LOG_SYNC.is_stalled()
+                && raft.status().last_log >= Some(raft.known_committed()),
             ttl: raft.timing().ttl,
             reply_limit: raft.reply_limit(),
         };
@@ -151,9 +157,16 @@ impl Task {
         view: &View<'_>,
         chosen: Option<&ChosenArbiter>,
     ) -> Option<Arc<dyn Arbiter>> {
-        let earlier = self.counted_on.take().filter(|(spare, _)| Some(*spare) == view.spare());
-        let arbiter =
-            earlier.map(|(_, arbiter)| arbiter).or(chosen.map(|chosen| chosen.arbiter.clone()));
+        let mut arbiter = chosen.map(|chosen| chosen.arbiter.clone());
+        if let Some((spare, earlier)) = self.counted_on.take()
+            && !arbiter.as_ref().is_some_and(|chosen| Arc::ptr_eq(chosen, &earlier))
+        {
+            if Some(spare) != view.spare() {
+                self.calls.spawn(execute(self.raft.clone(), Some(earlier), Action::Delete(spare)));
+            } else if arbiter.is_none() || self.condition.is_none() {
+                arbiter = Some(earlier);
+            }
+        }
         let confirmed =
             view.state.spare_vote.as_ref().filter(|spare| spare.confirmed_by.contains(&view.node));
         self.counted_on = confirmed.map(|spare| spare.id).zip(arbiter.clone());
@@ -181,6 +194,10 @@ async fn execute(raft: RaftNode, arbiter: Option<Arc<dyn Arbiter>>, action: Acti
             tracing::debug!("claiming the spare vote");
             Event::Claimed(spare, within(CLAIM_WITHIN, arbiter.claim(spare, raft.node())).await)
         }
+        (Action::Delete(spare), Some(arbiter)) => {
+            delete(&*arbiter, spare).await;
+            Event::Done
+        }
         (Action::Use(spare), _) => {
             tracing::warn!("the other director is lost, and this director has won the spare vote");
             raft.record_win(spare).await;
@@ -190,7 +207,9 @@ async fn execute(raft: RaftNode, arbiter: Option<Arc<dyn Arbiter>>, action: Acti
             propose(&raft, change).await;
             Event::Done
         }
-        (Action::Open { .. } | Action::Read(_) | Action::Claim(_), None) => Event::Done,
+        (Action::Open { .. } | Action::Read(_) | Action::Claim(_) | Action::Delete(_), None) => {
+            Event::Done
+        }
     }
 }
 
@@ -203,13 +222,17 @@ async fn open(
     let spare = NodeId::spare(rand::random());
     within(ARBITER_CALL_WITHIN, arbiter.open(spare)).await?;
     propose(raft, SpareChange::Offer { spare, by: raft.node() }).await;
-    // A director that is restored from a backup could otherwise use the old record.
-    if let Some(previous) = previous
-        && let Err(error) = within(ARBITER_CALL_WITHIN, arbiter.delete(previous)).await
-    {
-        tracing::info!(%error, "could not delete the record of the last spare vote");
+    // Until now, a won record has told the loser why it has no quorum.
+    if let Some(previous) = previous {
+        delete(arbiter, previous).await;
     }
     Ok(())
+}
+
+async fn delete(arbiter: &dyn Arbiter, spare: NodeId) {
+    if let Err(error) = within(ARBITER_CALL_WITHIN, arbiter.delete(spare)).await {
+        tracing::debug!(%error, "could not delete the record of the last spare vote");
+    }
 }
 
 async fn propose(raft: &RaftNode, change: SpareChange) {

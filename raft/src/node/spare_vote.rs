@@ -36,10 +36,10 @@ impl RaftNode {
         won.is_some_and(|spare| StandIn { spare, host }.is_in_use(&self.members().voter_sets))
     }
 
-    /// Whether there is a leader, and no entry of this node has waited too long for the peers.
+    /// Whether this node leads or gets heartbeats, and no entry has waited too long for the peers.
     #[must_use]
     pub fn can_commit(&self) -> bool {
-        self.has_leader() && *self.engine().stalled.borrow() != Some(Stall::Peers)
+        self.has_leader() && self.is_led() && *self.engine().stalled.borrow() != Some(Stall::Peers)
     }
 
     /// Records that a peer's guard has reported the death of its daemon.

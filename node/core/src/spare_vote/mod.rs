@@ -21,7 +21,7 @@ use claim::Claim;
 pub use view::{ArbiterStatus, View, can_serve};
 pub use voters::{VoterStep, next_voter_step};
 
-/// Without a spare, a director reads this record, which nobody opens. That shows whether the arbiter
+/// Before the first spare, a director reads this record, which nobody opens. That shows whether the arbiter
 /// answers, and keeps the connection open.
 pub const UNOPENED: NodeId = NodeId::spare(0);
 
@@ -46,6 +46,8 @@ pub enum Action {
     Read(NodeId),
     /// Pass the answer to [`SpareKeeper::handle_claimed`].
     Claim(NodeId),
+    /// A director that is restored from a backup could otherwise win this spare, which has left.
+    Delete(NodeId),
     /// It is repeated for as long as it is needed.
     Propose(SpareChange),
     /// Play this spare.
@@ -65,6 +67,8 @@ pub struct SpareKeeper {
 #[derive(Debug, Default)]
 struct Current {
     spare: Option<NodeId>,
+    /// The name of `record`.
+    watched: NodeId,
     record: Option<Record>,
     claim: Claim,
     used_since: Option<BootNanos>,
@@ -87,7 +91,7 @@ impl SpareKeeper {
         if answer.is_err() {
             self.failures.0 = self.failures.0.saturating_add(1);
         }
-        if spare == self.current.spare.unwrap_or(UNOPENED) {
+        if spare == self.current.watched {
             let is_in_doubt = answer.is_err() && self.failures.0 < FAILURES_MAX;
             let pause = if is_in_doubt { ARBITER_RETRY_AFTER } else { ARBITER_READ_INTERVAL };
             self.current.next_read = now.after(pause);
@@ -104,7 +108,7 @@ impl SpareKeeper {
     pub fn handle_claimed(&mut self, spare: NodeId, answer: Result<Record, String>) {
         let current = &mut self.current;
         // A winner is final, whatever an overtaken read says.
-        if current.spare != Some(spare) || matches!(current.record, Some(Record::WonBy(_))) {
+        if current.watched != spare || matches!(current.record, Some(Record::WonBy(_))) {
             return;
         }
         match answer {
@@ -116,14 +120,18 @@ impl SpareKeeper {
     /// Call this after each event, at [`poll_timeout`](Self::poll_timeout), and several times in a ttl
     /// unless the cluster is idle.
     pub fn poll(&mut self, view: &View<'_>, now: BootNanos) -> Vec<Action> {
-        if self.current.spare != view.spare() {
-            self.current = Current { spare: view.spare(), ..Current::default() };
+        let (spare, watched) = (view.spare(), view.watched_record());
+        if (self.current.spare, self.current.watched) != (spare, watched) {
+            self.current = Current { spare, watched, ..Current::default() };
         }
         if view.arbiter == ArbiterStatus::Absent {
             self.failures = Default::default();
         }
         let open = self.arming.poll(view, now);
-        let all = [self.claim(view, now), self.propose(view, now), self.read(view, now), open];
+        let is_left_open = |record: &mut Record| spare.is_none() && *record == Record::Open;
+        let delete = self.current.record.take_if(is_left_open).map(|_| Action::Delete(watched));
+        let all =
+            [self.claim(view, now), self.propose(view, now), self.read(view, now), open, delete];
         all.into_iter().flatten().collect()
     }
 
@@ -151,7 +159,7 @@ impl SpareKeeper {
                 let why = format!("{name} has won the spare vote, and may have gone on alone");
                 Some(Condition::new(Code::SpareVoteLost, why))
             }
-            (Some(Record::Missing), _) => Some(failing(
+            (Some(Record::Missing), _) if spare.is_some() => Some(failing(
                 "it lacks the spare vote's record, so it was wiped, or the directors use different stores",
             )),
             _ if self.failures.0 >= FAILURES_MAX => Some(failing(&self.failures.1)),
@@ -208,6 +216,6 @@ impl SpareKeeper {
             && !self.is_reading
             && now >= self.current.next_read;
         self.is_reading |= is_due;
-        is_due.then_some(Action::Read(self.current.spare.unwrap_or(UNOPENED)))
+        is_due.then_some(Action::Read(self.current.watched))
     }
 }

@@ -154,3 +154,15 @@ fn a_pair_that_flaps_arms_ever_later_and_never_with_an_untested_arbiter() {
         keeper.handle_opened(Ok(()), at(expected));
     }
 }
+
+#[test]
+fn an_open_record_is_deleted_only_once_its_spare_has_left() {
+    let (mut state, mut keeper) = (armed(), SpareKeeper::default());
+    commit(&mut state, Command::SpareVote(WITHDRAW));
+    for expected in [vec![], vec![Action::Delete(SPARE)]] {
+        step(&mut state, DS1, false);
+        assert_eq!(keeper.poll(&view(&state), at(0)), [Action::Read(SPARE)]);
+        keeper.handle_read(SPARE, Ok(Record::Open), at(0));
+        assert_eq!(keeper.poll(&view(&state), at(0)), expected);
+    }
+}

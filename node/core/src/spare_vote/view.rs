@@ -7,6 +7,7 @@ use leasehold_model::{Eligibility, NodeId, Severity};
 use leasehold_raft_core::lease::{StandIn, spare_among};
 use leasehold_raft_core::state::State;
 
+use super::UNOPENED;
 use crate::placement::interfaces;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +33,8 @@ pub struct View<'a> {
     pub is_peer_ready: bool,
     /// See [`can_serve`].
     pub can_serve: bool,
-    /// False if this director stops, was removed, or lacks committed entries. Its win would help nobody.
+    /// False if this director stops, was removed, lacks committed entries or has a stalled disk. Its win
+    /// would help nobody.
     pub may_lead: bool,
     /// The ttl of the control timing.
     pub ttl: Duration,
@@ -45,6 +47,12 @@ impl View<'_> {
     #[must_use]
     pub fn spare(&self) -> Option<NodeId> {
         self.voting_spare().or(self.state.offered_spare().map(|spare| spare.id))
+    }
+
+    /// The record that this director reads: that of the current spare, or else of the last.
+    pub(super) fn watched_record(&self) -> NodeId {
+        let last = self.state.spare_vote.as_ref().map(|spare| spare.id);
+        self.spare().or(last).unwrap_or(UNOPENED)
     }
 
     /// Whether a win would make this director a quorum.
