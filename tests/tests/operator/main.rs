@@ -2,6 +2,8 @@
 
 mod alerts;
 mod api;
+mod arbiter_script;
+mod arbiter_setting;
 mod bundle;
 mod conditions;
 mod doctor;
