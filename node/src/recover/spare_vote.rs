@@ -42,7 +42,10 @@ pub(super) async fn inspect(file: Option<&Path>, state: &State, node: NodeId) ->
         Ok(Record::Open | Record::WonBy(_)) if stand_in.is_in_use(&state.voters) => out::note(
             "This director can have the spare vote, so its daemon should serve without a recovery.",
         ),
-        Ok(Record::Open | Record::WonBy(_) | Record::Missing) => {}
+        Ok(Record::Open | Record::WonBy(_)) => {}
+        Ok(Record::Missing) => out::note(
+            "The arbiter lacks the spare vote's record. The other director may have won it before.",
+        ),
         Err(why) => out::note(&format!(
             "The arbiter fails, so it is unknown whether the other director has won the spare vote: {why}"
         )),

@@ -35,7 +35,8 @@ pub struct Voters {
 pub enum SpareStatus {
     Undecided,
     ArbiterFails,
-    WonByPeer,
+    /// The peer has won, or the record is missing.
+    Lost,
     /// The spare enters or leaves, and the peer has the only vote of the other voter set.
     Insufficient,
 }
@@ -49,8 +50,8 @@ impl SpareStatus {
         Some(if !stand_in.is_quorum(voter_sets) {
             Self::Insufficient
         } else if has(Code::SpareVoteLost) {
-            Self::WonByPeer
-        } else if has(Code::ArbiterFailing) {
+            Self::Lost
+        } else if has(Code::ArbiterFailing) || has(Code::ArbiterUnfit) {
             Self::ArbiterFails
         } else {
             Self::Undecided
@@ -61,7 +62,7 @@ impl SpareStatus {
         match self {
             Self::Undecided => "the arbiter has not awarded the spare vote yet",
             Self::ArbiterFails => "the arbiter fails too",
-            Self::WonByPeer => "it has won the spare vote",
+            Self::Lost => "it has won the spare vote, or the arbiter was wiped",
             Self::Insufficient => "the spare vote can't replace it",
         }
     }
@@ -71,7 +72,7 @@ impl SpareStatus {
         let more = match self {
             Self::Undecided => ", or wait for the arbiter",
             Self::ArbiterFails => ", or repair the arbiter",
-            Self::WonByPeer | Self::Insufficient => {
+            Self::Lost | Self::Insufficient => {
                 ", which may have gone on alone: a recovery would fork the history"
             }
         };

@@ -159,7 +159,11 @@ impl SpareKeeper {
                 let why = format!("{name} has won the spare vote, and may have gone on alone");
                 Some(Condition::new(Code::SpareVoteLost, why))
             }
-            (Some(Record::Missing), _) if spare.is_some() => Some(failing(
+            (Some(Record::Missing), true) => {
+                let why = "the arbiter lacks the spare vote's record, which must never be restored";
+                Some(Condition::new(Code::SpareVoteLost, why))
+            }
+            (Some(Record::Missing), false) if spare.is_some() => Some(failing(
                 "it lacks the spare vote's record, so it was wiped, or the directors use different stores",
             )),
             _ if self.failures.0 >= FAILURES_MAX => Some(failing(&self.failures.1)),
