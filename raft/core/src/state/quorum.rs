@@ -2,7 +2,7 @@
 
 use leasehold_model::NodeId;
 
-use super::{Outcome, State};
+use super::{Outcome, RECOVERY_GAP, State};
 
 /// The fewest voters of which one may fail.
 pub const FAULT_TOLERANT: usize = 3;
@@ -12,7 +12,7 @@ impl State {
     #[must_use]
     pub fn lacks_default_quorum(&self) -> bool {
         let is_first_start = self.has_start(NodeId(1), 0);
-        let is_new = is_first_start && self.revision.0 == 0 && self.predecessor.is_none();
+        let is_new = is_first_start && self.applied < RECOVERY_GAP;
         is_new && !self.auto_quorum && !self.dynamic_quorum
     }
 

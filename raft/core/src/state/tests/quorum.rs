@@ -53,3 +53,13 @@ fn the_founder_sets_the_quorum_once_even_if_two_members_joined_first() {
     assert!(!state.dynamic_quorum, "three members keep a fixed quorum");
     assert!(!state.lacks_default_quorum());
 }
+
+#[test]
+fn the_founder_sets_the_quorum_even_after_a_first_change_but_not_after_a_recovery() {
+    let mut state = State::default();
+    let [cluster, name, address] = ["c", "ds1", "ds1:7400"].map(str::to_owned);
+    state.apply(1, &Entry { at_unix_ms: 0, command: Command::Found { cluster, name, address } });
+    state.revision.0 = 1;
+    assert!(state.lacks_default_quorum());
+    assert!(!state.recovered(NodeId(1), "new").unwrap().lacks_default_quorum());
+}
