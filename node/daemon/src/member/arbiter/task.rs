@@ -105,13 +105,15 @@ impl Task {
                 false => self.publish(None, membership.usage.condition()),
             }
             let (is_due, has_passed) = (is_used && !approval.is_unfit(), approval.has_passed());
+            let is_dependent = is_due
+                && approval.condition().is_some_and(|found| found.code == Code::ArbiterUnfit);
             let check = async {
                 if !is_due {
                     drop(test.clean_up().await);
                     return std::future::pending::<Result<(), Fault>>().await;
                 }
                 sleep_until(next_check).await;
-                route::check(setting, &config, &membership.directors).await?;
+                self.check_route(setting).await?;
                 if has_passed {
                     return test.run_without_races().await;
                 }
@@ -119,7 +121,13 @@ impl Task {
             };
             next_check = tokio::select! {
                 result = check => Instant::now() + approval.handle_check(result),
-                changed = self.next_change(&membership, &config) => changed.map(|()| Instant::now())?,
+                changed = self.next_membership(&membership) => changed.map(|()| Instant::now())?,
+                changed = self.next_route(setting, config, is_dependent), if is_due => {
+                    if is_dependent {
+                        approval = Approval::new(false);
+                    }
+                    changed.map(|()| Instant::now())?
+                }
                 reloaded = settings.changed() => {
                     approval.handle_reload();
                     reloaded.ok().map(|()| Instant::now())?
@@ -146,16 +154,42 @@ impl Task {
         (membership, state.config.clone())
     }
 
-    /// Waits until the membership or the VIPs differ.
-    async fn next_change(&self, known: &Membership, config: &Arc<Config>) -> Option<()> {
-        let (mut states, mut compared) = (self.inputs.state.clone(), config.clone());
+    async fn check_route(&self, setting: &ArbiterSetting) -> Result<(), Fault> {
+        let (membership, config) = self.read_state();
+        route::check(setting, &config, &membership.directors).await.map(drop)
+    }
+
+    /// Waits until a change of the VIPs makes the arbiter dependent, or ends that. Other changes must not
+    /// restart a check of the store, which would never end while they keep coming.
+    async fn next_route(
+        &self,
+        setting: &ArbiterSetting,
+        mut compared: Arc<Config>,
+        is_dependent: bool,
+    ) -> Option<()> {
+        let mut states = self.inputs.state.clone();
         loop {
-            let (membership, config) = self.read_state();
-            let has_same_vips = Arc::ptr_eq(&config, &compared) || vips(&config) == vips(&compared);
-            if membership != *known || !has_same_vips {
-                return Some(());
+            let config = states.borrow().config.clone();
+            if !Arc::ptr_eq(&config, &compared) && vips(&config) != vips(&compared) {
+                if matches!(self.check_route(setting).await, Err(Fault::Dependent(_)))
+                    != is_dependent
+                {
+                    return Some(());
+                }
+                sleep(ARBITER_RETRY_AFTER).await;
             }
             compared = config;
+            states.changed().await.ok()?;
+        }
+    }
+
+    /// Waits until the membership differs.
+    async fn next_membership(&self, known: &Membership) -> Option<()> {
+        let mut states = self.inputs.state.clone();
+        loop {
+            if self.read_state().0 != *known {
+                return Some(());
+            }
             tokio::select! {
                 changed = states.changed() => changed.ok()?,
                 // Without a quorum, the voters in the log do not reach the state.
