@@ -148,7 +148,10 @@ impl Task {
         for action in self.keeper.poll(&view, boot_now()) {
             self.calls.spawn(execute(self.raft.clone(), arbiter.clone(), action));
         }
-        self.publish(self.keeper.condition(&view));
+        // A director that catches up passes spares which have left long ago.
+        if !view.can_commit || state.applied >= self.raft.known_committed() {
+            self.publish(self.keeper.condition(&view));
+        }
         arbiter.is_some() || view.spare().is_some()
     }
 
