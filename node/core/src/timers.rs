@@ -153,6 +153,10 @@ pub const ARBITER_RETRY_AFTER: Duration = Duration::from_secs(1);
 /// The time for a call to the arbiter. A slower arbiter counts as failing.
 pub const ARBITER_CALL_WITHIN: Duration = Duration::from_secs(3);
 
+/// The time for a call of the arbiter's test, which itself loads the store, and for a call of
+/// `recover`, which may need a new connection.
+pub const SLOW_ARBITER_CALL_WITHIN: Duration = Duration::from_secs(8);
+
 /// How often a director checks that its arbiter still takes writes, and the pauses after failed checks.
 pub const ARBITER_CHECK_INTERVAL: Duration = Duration::from_secs(180);
 pub const ARBITER_CHECK_RETRY: Backoff =

@@ -15,7 +15,7 @@ use leasehold_node_core::votes::{counted_on, may_exit, wanted_voters};
 use leasehold_raft::Peer;
 use leasehold_raft::clock::boot_now;
 use leasehold_raft::leadership::Reason;
-use leasehold_raft::lease::{Timing, spare_among};
+use leasehold_raft::lease::{Timing, has_spare, spare_among};
 use leasehold_raft::node::{Members, MembershipError, RaftNode};
 use leasehold_raft::state::{Command, State};
 
@@ -102,7 +102,7 @@ fn next_steps(raft: &RaftNode, state: &State, view: &MembershipView) -> (Steps, 
     let mut absent = raft.liveness().borrow().failed_members();
     absent.extend(view.learners.iter().filter(|node| !is_ready_to_vote(raft, state, **node)));
     let (wanted, members) = (wanted_voters(state, &absent), state.members.keys().copied());
-    if spare_among(&view.voter_sets).is_none() && !wanted.iter().any(|voter| voter.is_spare()) {
+    if spare_among(&view.voter_sets).is_none() && !has_spare(wanted) {
         return (view.steps(&members.map(|node| (node, wanted.contains(&node))).collect()), None);
     }
     let of_spare = (state.voters == view.voter_sets)

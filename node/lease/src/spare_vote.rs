@@ -8,9 +8,10 @@ use futures::future::BoxFuture;
 use leasehold_model::{Condition, NodeId};
 use leasehold_node_core::report::Fact;
 use leasehold_node_core::spare_vote::{
-    Action, ArbiterStatus, Record, SpareKeeper, View, can_serve,
+    self, Action, ArbiterChooser, ArbiterStatus, Choice, Record, SpareKeeper, View, can_serve,
 };
 use leasehold_node_core::timers::{ARBITER_CALL_WITHIN, CLAIM_WITHIN};
+use leasehold_node_core::votes::current_spare;
 use leasehold_raft::clock::boot_now;
 use leasehold_raft::latency::LOG_SYNC;
 use leasehold_raft::node::RaftNode;
@@ -42,13 +43,14 @@ pub trait Arbiter: Send + Sync {
     fn delete(&self, spare: NodeId) -> Call<'_, ()>;
 }
 
-/// This director's arbiter. Another `Arc` means another store.
-#[derive(Clone)]
-pub struct ChosenArbiter {
-    pub arbiter: Arc<dyn Arbiter>,
-    /// It has passed its test, so the pair may arm with it.
-    pub is_approved: bool,
+/// Each setting has its own driver.
+impl PartialEq for dyn Arbiter {
+    fn eq(&self, other: &Self) -> bool {
+        std::ptr::addr_eq(self, other)
+    }
 }
+
+pub type ConfiguredArbiter = spare_vote::ConfiguredArbiter<Arc<dyn Arbiter>>;
 
 enum Event {
     Opened(Result<(), String>),
@@ -60,16 +62,19 @@ enum Event {
 /// Runs on each director until Raft stops. Without an arbiter and a spare, it has no timer.
 pub async fn run(
     raft: RaftNode,
-    mut chosen: watch::Receiver<Option<ChosenArbiter>>,
+    mut configured: watch::Receiver<Option<ConfiguredArbiter>>,
     report: ReportSender,
 ) -> Option<()> {
     let (mut state, mut liveness, mut deaths) = (raft.state(), raft.liveness(), raft.deaths());
-    let (keeper, calls, counted_on, condition) = Default::default();
-    let mut task = Task { raft, report, keeper, calls, counted_on, condition };
+    let (keeper, calls, chooser, condition) = Default::default();
+    let mut task = Task { raft, report, keeper, calls, chooser, condition };
+    let mut is_active = true;
     loop {
         let (newest, arbiter) =
-            (state.borrow_and_update().clone(), chosen.borrow_and_update().clone());
-        let is_active = task.poll(&newest, arbiter);
+            (state.borrow_and_update().clone(), configured.borrow_and_update().clone());
+        if is_active || arbiter.is_some() || current_spare(&newest).is_some() {
+            is_active = task.poll(&newest, arbiter);
+        }
         drop(newest);
         let now = boot_now();
         let timeout = task.keeper.poll_timeout(now).map_or(Duration::MAX, |due| due.since(now));
@@ -79,7 +84,7 @@ pub async fn run(
             Some(Ok(event)) = task.calls.join_next() => task.handle(event),
             Ok(()) = deaths.changed() => task.keeper.handle_death(boot_now()),
             Ok(()) = liveness.changed() => {}
-            Ok(()) = chosen.changed() => {}
+            Ok(()) = configured.changed() => {}
             changed = state.changed() => changed.ok()?,
             _ = tokio::time::timeout(timeout, pause), if is_active => {}
         }
@@ -91,9 +96,7 @@ struct Task {
     report: ReportSender,
     keeper: SpareKeeper,
     calls: JoinSet<Event>,
-    /// The spare that this director has confirmed, and its arbiter. A new setting does not replace that
-    /// arbiter until the spare has left, unless that arbiter fails.
-    counted_on: Option<(NodeId, Arc<dyn Arbiter>)>,
+    chooser: ArbiterChooser<Arc<dyn Arbiter>>,
     condition: Option<Condition>,
 }
 
@@ -107,11 +110,8 @@ impl Task {
         }
     }
 
-    /// Returns whether there is an arbiter or a spare.
-    fn poll(&mut self, state: &State, chosen: Option<ChosenArbiter>) -> bool {
-        if chosen.is_none() && state.spare_vote.is_none() && self.condition.is_none() {
-            return false;
-        }
+    /// Returns whether there is an arbiter, a spare or a condition.
+    fn poll(&mut self, state: &State, configured: Option<ConfiguredArbiter>) -> bool {
         let (raft, node) = (&self.raft, self.raft.node());
         let (voter_sets, liveness) = (raft.members().voter_sets, raft.liveness().borrow().clone());
         let is_ready = |peer: &NodeId| {
@@ -135,16 +135,12 @@ impl Task {
             ttl: raft.timing().ttl,
             reply_limit: raft.reply_limit(),
         };
-        let arbiter = self.arbiter_for(&view, chosen.as_ref());
-        view.arbiter = match (&arbiter, chosen) {
-            (Some(used), Some(chosen))
-                if chosen.is_approved && Arc::ptr_eq(used, &chosen.arbiter) =>
-            {
-                ArbiterStatus::Approved
-            }
-            (Some(_), _) => ArbiterStatus::Unapproved,
-            (None, _) => ArbiterStatus::Absent,
-        };
+        let Choice { arbiter, status, obsolete } =
+            self.chooser.choose(&view, configured, self.condition.as_ref());
+        view.arbiter = status;
+        if let Some((spare, replaced)) = obsolete {
+            self.calls.spawn(execute(self.raft.clone(), Some(replaced), Action::Delete(spare)));
+        }
         for action in self.keeper.poll(&view, boot_now()) {
             self.calls.spawn(execute(self.raft.clone(), arbiter.clone(), action));
         }
@@ -152,28 +148,7 @@ impl Task {
         if !view.can_commit || state.applied >= self.raft.known_committed() {
             self.publish(self.keeper.condition(&view));
         }
-        arbiter.is_some() || view.spare().is_some()
-    }
-
-    fn arbiter_for(
-        &mut self,
-        view: &View<'_>,
-        chosen: Option<&ChosenArbiter>,
-    ) -> Option<Arc<dyn Arbiter>> {
-        let mut arbiter = chosen.map(|chosen| chosen.arbiter.clone());
-        if let Some((spare, earlier)) = self.counted_on.take()
-            && !arbiter.as_ref().is_some_and(|chosen| Arc::ptr_eq(chosen, &earlier))
-        {
-            if Some(spare) != view.spare() {
-                self.calls.spawn(execute(self.raft.clone(), Some(earlier), Action::Delete(spare)));
-            } else if arbiter.is_none() || self.condition.is_none() {
-                arbiter = Some(earlier);
-            }
-        }
-        let confirmed =
-            view.state.spare_vote.as_ref().filter(|spare| spare.confirmed_by.contains(&view.node));
-        self.counted_on = confirmed.map(|spare| spare.id).zip(arbiter.clone());
-        arbiter
+        arbiter.is_some() || view.spare().is_some() || self.condition.is_some()
     }
 
     fn publish(&mut self, condition: Option<Condition>) {

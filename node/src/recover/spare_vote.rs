@@ -3,19 +3,16 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::ensure;
 use leasehold_daemon::member::arbiter::{Arbiter, from_cluster_file, within};
 use leasehold_daemon::support::out;
 use leasehold_model::NodeId;
 use leasehold_node_core::spare_vote::Record;
+use leasehold_node_core::timers::SLOW_ARBITER_CALL_WITHIN;
 use leasehold_node_core::votes::current_spare;
 use leasehold_raft::lease::StandIn;
 use leasehold_raft::state::State;
-
-/// The timeout of the read, and of the claim. Each may need a new connection.
-const CALL_WITHIN: Duration = Duration::from_secs(5);
 
 const NOT_CLAIMED: &str = "The lost director may win the spare vote, so wipe it before it starts.";
 
@@ -36,7 +33,7 @@ pub(super) async fn inspect(file: Option<&Path>, state: &State, node: NodeId) ->
     };
     let explain = |why| out::note(&format!("The arbiter is unknown: {why}. {NOT_CLAIMED}"));
     let arbiter = arbiter.map_err(explain).ok()?;
-    let record = within(CALL_WITHIN, arbiter.read(stand_in.spare)).await;
+    let record = within(SLOW_ARBITER_CALL_WITHIN, arbiter.read(stand_in.spare)).await;
     match &record {
         Ok(Record::WonBy(winner)) if *winner != node => out::note(&has_won(state, *winner)),
         Ok(Record::Open | Record::WonBy(_)) if stand_in.is_in_use(&state.voters) => out::note(
@@ -58,7 +55,7 @@ impl Unclaimed {
     /// Fails only if the peer has won since [`inspect`], which shows that it is not lost.
     pub(super) async fn claim(self, state: &State) -> anyhow::Result<()> {
         let StandIn { spare, host } = self.stand_in;
-        match within(CALL_WITHIN, self.arbiter.claim(spare, host)).await {
+        match within(SLOW_ARBITER_CALL_WITHIN, self.arbiter.claim(spare, host)).await {
             Ok(Record::WonBy(winner)) if winner != host => {
                 ensure!(
                     !self.was_open,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use leasehold_node_lease::ReportSender;
-use leasehold_node_lease::spare_vote::{self, ChosenArbiter};
+use leasehold_node_lease::spare_vote::{self, ConfiguredArbiter};
 use leasehold_raft::node::RaftNode;
 use serde_json::json;
 use tokio::sync::watch;
@@ -13,9 +13,9 @@ use crate::arbiter::Client;
 
 pub(super) async fn run(parts: Parts, raft: RaftNode, report: ReportSender) -> Option<()> {
     let arbiter = Arc::new(Client { host: parts.host(), world: parts.world.clone() });
-    let chosen = watch::Sender::new(Some(ChosenArbiter { arbiter, is_approved: true }));
+    let configured = watch::Sender::new(Some(ConfiguredArbiter { arbiter, is_approved: true }));
     let (mut states, mut won, mut liveness) = (raft.state(), raft.won_spare(), raft.liveness());
-    tokio::spawn(spare_vote::run(raft, chosen.subscribe(), report));
+    tokio::spawn(spare_vote::run(raft, configured.subscribe(), report));
     loop {
         let (event, data) = tokio::select! {
             biased;

@@ -8,6 +8,7 @@ use std::{fs, io};
 
 use leasehold_node_core::bootstrap::MemberIdentity;
 use leasehold_raft::Peer;
+use leasehold_raft::lease::has_spare;
 use leasehold_raft::state::State;
 use leasehold_raft::store::{self, Engine, RedbEngine};
 use tokio::runtime::Builder;
@@ -42,9 +43,10 @@ impl Host {
     pub(crate) fn backup(&self) -> Option<Backup> {
         let (identity, state) = (self.identity()?, self.applied.clone());
         let logged = self.logged_voters();
-        let votes_alone = logged.iter().chain(&state.voters).any(|voters| {
-            voters.iter().eq([&identity.node]) || voters.iter().any(|voter| voter.is_spare())
-        });
+        let votes_alone = logged
+            .iter()
+            .chain(&state.voters)
+            .any(|voters| voters.iter().eq([&identity.node]) || has_spare(voters));
         let (log, files) = (self.disk.durable(), read_files(&self.dir).ok()?);
         (state.applied > 0).then_some(Backup { identity, log, files, state, votes_alone })
     }

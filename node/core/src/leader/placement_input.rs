@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use leasehold_model::{Epoch, GroupId, Unit};
+use leasehold_raft_core::lease::has_spare;
 use leasehold_raft_core::state::{CLIENT_RECORDS, Lease, State};
 
 use super::Reports;
@@ -39,7 +40,7 @@ impl<'a> PlacementInput<'a> {
     pub fn directors(&self) -> Vec<Director<'a>> {
         let (members, is_armed) = (self.state.members.iter(), self.state.is_armed());
         // Until the spare has left, the quorum needs both directors or the arbiter.
-        let with_spare = self.state.voters.iter().find(|set| set.iter().any(|id| id.is_spare()));
+        let with_spare = self.state.voters.iter().find(|set| has_spare(set));
         members
             .map(|(node, member)| {
                 let report = self.reports.get(*node);

@@ -5,6 +5,7 @@
 //! this director for that spare. All times affect only availability.
 
 mod arming;
+mod choice;
 mod claim;
 #[cfg(test)]
 mod tests;
@@ -14,10 +15,12 @@ mod voters;
 use leasehold_model::{BootNanos, Code, Condition, NodeId, Severity};
 use leasehold_raft_core::state::SpareChange;
 
+use crate::arbiter::Fault;
 use crate::timers::{ARBITER_READ_INTERVAL, ARBITER_RETRY_AFTER, WINNER_GRANTS_WITHIN_TTLS};
 use arming::Arming;
 use claim::Claim;
 
+pub use choice::{ArbiterChooser, Choice, ConfiguredArbiter};
 pub use view::{ArbiterStatus, View, can_serve};
 pub use voters::{VoterStep, next_voter_step};
 
@@ -145,8 +148,7 @@ impl SpareKeeper {
     #[must_use]
     pub fn condition(&self, view: &View<'_>) -> Option<Condition> {
         let Current { spare, record, claim, used_since, .. } = &self.current;
-        let failing =
-            |why: &str| Condition::new(Code::ArbiterFailing, format!("the arbiter fails: {why}"));
+        let failing = |why: &str| Fault::Failing(why.to_owned()).condition();
         if view.arbiter == ArbiterStatus::Absent {
             let why = "the pair has a spare vote, but this director has no arbiter";
             let remedy = "give both cluster files the same [cluster.arbiter], and run `leasehold reload` on each";

@@ -166,3 +166,37 @@ fn an_open_record_is_deleted_only_once_its_spare_has_left() {
         assert_eq!(keeper.poll(&view(&state), at(0)), expected);
     }
 }
+
+fn approved(arbiter: &str) -> Option<ConfiguredArbiter<&str>> {
+    Some(ConfiguredArbiter { arbiter, is_approved: true })
+}
+
+#[test]
+fn a_replaced_arbiter_decides_its_spare_and_then_deletes_the_record() {
+    let (mut state, mut chooser) = (armed(), ArbiterChooser::default());
+    chooser.choose(&view(&state), approved("old"), None);
+    commit(&mut state, Command::SpareVote(WITHDRAW));
+    for (arbiter, status, obsolete) in [
+        (Some("old"), ArbiterStatus::Unapproved, None),
+        (Some("new"), ArbiterStatus::Approved, Some((SPARE, "old"))),
+    ] {
+        step(&mut state, DS1, false);
+        let choice = chooser.choose(&view(&state), approved("new"), None);
+        assert_eq!(choice, Choice { arbiter, status, obsolete });
+    }
+}
+
+#[test]
+fn a_new_setting_takes_over_a_voting_spare_only_after_a_lasting_failure() {
+    let (state, mut chooser) = (armed(), ArbiterChooser::default());
+    chooser.choose(&view(&state), approved("old"), None);
+    for (configured, severity, expected) in [
+        (approved("new"), Severity::Notice, "old"),
+        (None, Severity::Warning, "old"),
+        (approved("new"), Severity::Warning, "new"),
+    ] {
+        let condition = Condition::new(Code::ArbiterFailing, "refused").with_severity(severity);
+        let choice = chooser.choose(&view(&state), configured, Some(&condition));
+        assert_eq!(choice.arbiter, Some(expected));
+    }
+}

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use leasehold_model::NodeId;
+use leasehold_raft_core::lease::has_spare;
 use leasehold_raft_core::state::State;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +23,6 @@ pub fn next_voter_step(
     leader: NodeId,
     has_won: bool,
 ) -> Option<VoterStep> {
-    let has_spare = |voters: &BTreeSet<NodeId>| voters.iter().any(|voter| voter.is_spare());
     let sets = match state.voters.as_slice() {
         [sole] if !has_spare(sole) => vec![sole.clone(), wanted.clone()],
         [armed] if armed == wanted => return None,

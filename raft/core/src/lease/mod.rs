@@ -131,6 +131,6 @@ pub use liveness::Liveness;
 pub use message::{Clearance, Promise, Renewal, RenewalId};
 pub use quorum::reached_by_quorum;
 pub use renewer::Renewer;
-pub use spare_vote::{StandIn, spare_among};
+pub use spare_vote::{StandIn, has_spare, spare_among};
 pub use timing::{IDLE_INTERVAL, Profile, Timing, UnknownProfile, UnsafeTiming};
 pub use voter::Voter;

@@ -45,6 +45,11 @@ impl StandIn {
     }
 }
 
+#[must_use]
+pub fn has_spare(voters: &BTreeSet<NodeId>) -> bool {
+    voters.iter().any(|voter| voter.is_spare())
+}
+
 /// The spare in these sets. There is never more than one.
 #[must_use]
 pub fn spare_among(voter_sets: &[BTreeSet<NodeId>]) -> Option<NodeId> {

@@ -8,6 +8,7 @@ use leasehold_model::NodeId;
 use leasehold_node_config::cluster_file::ArbiterSetting;
 use leasehold_node_core::arbiter::Fault;
 use leasehold_node_core::spare_vote::{Record, UNOPENED};
+use leasehold_node_core::timers::SLOW_ARBITER_CALL_WITHIN;
 use leasehold_node_lease::spare_vote::{Arbiter, Call, within};
 
 use super::command::Command;
@@ -19,9 +20,6 @@ const COMMAND_RACES_AT_ONCE: usize = 2;
 
 /// SeaweedFS takes 2 s for each race.
 const S3_RACES_AT_ONCE: usize = 20;
-
-/// Longer than for other calls, since the test itself loads the store.
-const CALL_WITHIN: Duration = Duration::from_secs(8);
 
 const FIRST: NodeId = NodeId(1);
 const SECOND: NodeId = NodeId(2);
@@ -137,7 +135,7 @@ async fn race(arbiter: &Arc<dyn Arbiter>, spare: NodeId) -> Result<(), Fault> {
 }
 
 async fn answer<T>(call: Call<'_, T>) -> Result<T, Fault> {
-    within(CALL_WITHIN, call).await.map_err(Fault::Failing)
+    within(SLOW_ARBITER_CALL_WITHIN, call).await.map_err(Fault::Failing)
 }
 
 fn require(found: Record, expected: Record, why: &str) -> Result<(), Fault> {

@@ -12,7 +12,7 @@ use leasehold_node_core::arbiter::{Approval, Fault, Usage};
 use leasehold_node_core::report::Fact;
 use leasehold_node_core::timers::ARBITER_RETRY_AFTER;
 use leasehold_node_lease::ReportSender;
-use leasehold_node_lease::spare_vote::{self, Arbiter, ChosenArbiter};
+use leasehold_node_lease::spare_vote::{self, Arbiter, ConfiguredArbiter};
 use leasehold_raft::identity::{Fingerprint, SavedFile};
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::State;
@@ -38,7 +38,7 @@ pub(crate) struct Inputs {
 
 /// Starts the spare vote's task on the current runtime, and the thread if there is a cluster file.
 pub(crate) fn spawn(inputs: Inputs, file: Option<(PathBuf, Settings)>) -> anyhow::Result<()> {
-    let (chosen, mut receiver) = watch::channel(None);
+    let (configured, mut receiver) = watch::channel(None);
     let (raft, report) = (inputs.raft.clone(), inputs.report.clone());
     tokio::spawn(async move {
         // Before the first choice, the task would give up the spare for lack of an arbiter.
@@ -49,7 +49,7 @@ pub(crate) fn spawn(inputs: Inputs, file: Option<(PathBuf, Settings)>) -> anyhow
     let run = async move || {
         let loss = "the arbiter is tested again";
         let passed = SavedFile::ARBITER.keep_saved(inputs.data_dir.clone(), loss);
-        Task { inputs, cluster_file, chosen, passed }.run(settings).await;
+        Task { inputs, cluster_file, configured, passed }.run(settings).await;
     };
     thread::spawn("arbiter", run).map(drop)
 }
@@ -57,7 +57,7 @@ pub(crate) fn spawn(inputs: Inputs, file: Option<(PathBuf, Settings)>) -> anyhow
 struct Task {
     inputs: Inputs,
     cluster_file: PathBuf,
-    chosen: watch::Sender<Option<ChosenArbiter>>,
+    configured: watch::Sender<Option<ConfiguredArbiter>>,
     /// The digest of the setting that has passed the test.
     passed: watch::Sender<Option<String>>,
 }
@@ -205,7 +205,8 @@ impl Task {
         {
             tracing::warn!("{}", fault.text());
         }
-        self.chosen.send_replace(arbiter.map(|arbiter| ChosenArbiter { arbiter, is_approved }));
+        self.configured
+            .send_replace(arbiter.map(|arbiter| ConfiguredArbiter { arbiter, is_approved }));
     }
 }
 
