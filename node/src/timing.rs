@@ -84,5 +84,9 @@ fn table(survey: &TimingMeasurement) -> String {
     };
     let heading = ["NODE", "SYNC", "LATE", "ROUND TRIPS"].map(str::to_owned);
     let rows: Vec<_> = [heading].into_iter().chain(survey.members.iter().map(row)).collect();
-    format!("{}\n\nrecommended profile: {}", align(&rows).trim_end(), survey.recommended())
+    let claim = survey
+        .worst_claim()
+        .map(|time| format!("a claim at the arbiter takes {time:.1?}\n"))
+        .unwrap_or_default();
+    format!("{}\n\n{claim}recommended profile: {}", align(&rows).trim_end(), survey.recommended())
 }

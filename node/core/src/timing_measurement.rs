@@ -41,6 +41,12 @@ impl DiskTest {
     }
 }
 
+/// Whether a holder that loses its standby wins the spare vote before its lease ends.
+#[must_use]
+pub fn is_claim_in_time(claim: Duration, ttl: Duration) -> bool {
+    claim < ttl / 2
+}
+
 /// One member's measurements. Times are the maximum seen, in microseconds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberMeasurement {
@@ -49,6 +55,9 @@ pub struct MemberMeasurement {
     pub sync_us: u64,
     /// How late the lease thread woke up recently.
     pub late_us: u64,
+    /// How long a claim took in the last check of the arbiter, if this member uses an arbiter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub claim_us: Option<u64>,
     /// The profiles that this member can't run with, and why.
     pub unfit: BTreeMap<Profile, String>,
 }
@@ -81,8 +90,14 @@ impl TimingMeasurement {
         round_trip * ROUND_TRIPS + sync * SYNCS + late
     }
 
-    /// The fastest profile that has enough slack and that every member can run. If no profile has
-    /// enough slack, returns the usable profile with the most slack. Never returns
+    /// The longest claim at the arbiter.
+    #[must_use]
+    pub fn worst_claim(&self) -> Option<Duration> {
+        self.answers().filter_map(|(_, member)| member.claim_us).max().map(Duration::from_micros)
+    }
+
+    /// The fastest profile that has enough slack, leaves time for a claim, and that every member can
+    /// run. If there is none, returns the usable profile with the most slack. Never returns
     /// [`Profile::Fastest`]: a large configuration change can overload a cluster with that profile,
     /// and measurements can't predict this.
     #[must_use]
@@ -93,7 +108,11 @@ impl TimingMeasurement {
                 .into_iter()
                 .filter(|profile| *profile != Profile::Fastest && self.unfit(*profile).is_none())
         };
-        let enough = fit().find(|profile| slack(profile) >= self.slack_needed());
+        let claim = self.worst_claim().unwrap_or_default();
+        let enough = fit().find(|profile| {
+            slack(profile) >= self.slack_needed()
+                && is_claim_in_time(claim, Timing::profile(*profile).ttl)
+        });
         enough.or_else(|| fit().max_by_key(slack)).unwrap_or(Profile::Lifetime)
     }
 
@@ -186,7 +205,7 @@ mod tests {
             round_trips_us: [("ds1".to_owned(), Some(round_trip * 1000))].into(),
             sync_us: sync * 1000,
             late_us: late * 1000,
-            unfit: BTreeMap::new(),
+            ..MemberMeasurement::default()
         };
         let members = [("ds1", MemberMeasurement::default()), ("ds2", conditions)];
         TimingMeasurement {
@@ -221,6 +240,15 @@ mod tests {
         ] {
             assert_eq!(measurement.recommended(), recommended, "{measurement:?}");
         }
+    }
+
+    #[test]
+    fn a_claim_must_take_less_than_half_the_ttl() {
+        let recommended = [124, 125, 400, 5000].map(|ms| {
+            let member = MemberMeasurement { claim_us: Some(ms * 1000), ..Default::default() };
+            TimingMeasurement { members: [("ds1".to_owned(), Some(member))].into() }.recommended()
+        });
+        assert_eq!(recommended, [Profile::Fast, Profile::Default, Profile::Relaxed, Profile::Wan]);
     }
 
     #[test]

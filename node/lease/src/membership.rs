@@ -102,7 +102,7 @@ fn next_steps(raft: &RaftNode, state: &State, view: &MembershipView) -> (Steps, 
     let mut absent = raft.liveness().borrow().failed_members();
     absent.extend(view.learners.iter().filter(|node| !is_ready_to_vote(raft, state, **node)));
     let (wanted, members) = (wanted_voters(state, &absent), state.members.keys().copied());
-    if spare_among(&view.voter_sets).is_none() && !has_spare(wanted) {
+    if spare_among(&view.voter_sets).is_none() && !has_spare(&wanted) {
         return (view.steps(&members.map(|node| (node, wanted.contains(&node))).collect()), None);
     }
     let of_spare = (state.voters == view.voter_sets)

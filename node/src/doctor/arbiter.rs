@@ -10,6 +10,7 @@ use leasehold_dataplane::Sources;
 use leasehold_model::Role;
 use leasehold_node_config::document;
 use leasehold_node_core::arbiter::Fault;
+use leasehold_node_core::timing_measurement::is_claim_in_time;
 
 use super::{DaemonReport, Finding};
 
@@ -54,13 +55,14 @@ async fn run_checks(path: &Path, report: Option<&DaemonReport>) -> Result<Vec<Fi
 
     check_new_connection(setting).await?;
     let bare = driver(setting, path, Sources::default());
-    let mut timed = FitnessTest::new(for_director(bare.clone(), setting), setting);
-    let (end, mut times) = (Instant::now() + TEST_FOR, vec![timed.probe().await?]);
+    let director = for_director(bare.clone(), setting);
+    let mut test = FitnessTest::new(bare, setting);
+    let (end, mut times) = (Instant::now() + TEST_FOR, vec![test.time_claim(&director).await?]);
     while times.len() < TIMED_CLAIMS && Instant::now() < end {
-        times.push(timed.probe().await?);
+        times.push(test.time_claim(&director).await?);
     }
     times.sort();
-    let races = FitnessTest::new(bare, setting).run(Some(end)).await?;
+    let races = test.run(Some(end)).await?;
     let timing = report.and_then(|report| report.status.cluster.timing.as_ref());
     let ttl = timing.map_or(file.first_timing().ttl, |timing| Duration::from_millis(timing.ttl_ms));
     Ok(vec![Finding::ok(CHECK, route), passed(races), claim_time(times[times.len() / 2], ttl)])
@@ -77,7 +79,7 @@ fn passed(races: usize) -> Finding {
 
 fn claim_time(median: Duration, ttl: Duration) -> Finding {
     let measured = format!("a claim takes {median:.1?}, and half the ttl is {:?}", ttl / 2);
-    if median < ttl / 2 {
+    if is_claim_in_time(median, ttl) {
         return Finding::ok(CHECK, measured);
     }
     let risk =

@@ -353,6 +353,7 @@ impl Daemon {
             arbiter: self.cluster_file.as_ref().map(|file| file.arbiter.subscribe()),
             open: channels.open.reader(),
             lateness: channels.lateness.reader(),
+            claim_time: channels.claim_time.reader(),
             health: channels.health.reader(),
             reasons: channels.reasons.reader(),
             check_results: channels.check_results.clone(),

@@ -2,6 +2,7 @@
 //! and the threads' input structs use the same field names.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use leasehold_dataplane::links::Link;
 use leasehold_dataplane::service::Health;
@@ -66,6 +67,8 @@ pub(super) struct Channels {
     pub(super) vrrp: Latest<VrrpView>,
     /// lease → status: how late the lease thread wakes.
     pub(super) lateness: Latest<Lateness>,
+    /// arbiter → timing: how long a claim takes.
+    pub(super) claim_time: Latest<Option<Duration>>,
     /// lease → governor, status, client-probes: which members have failed, and whether this node has a quorum.
     pub(super) liveness: Latest<Liveness>,
     /// lease → status, events: which paths to the voters work.

@@ -107,6 +107,7 @@ impl Daemon {
             sources: self.dialer.sources.clone(),
             data_dir,
             report: self.report.clone(),
+            claim_time: self.channels.claim_time.writer(),
         };
         let file = self.cluster_file.as_ref();
         arbiter::task::spawn(inputs, file.map(|file| (file.path.clone(), file.arbiter.subscribe())))

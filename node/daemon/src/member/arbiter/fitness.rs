@@ -58,9 +58,10 @@ impl FitnessTest {
         self.with_records(1, claim_deleted).await.map(drop)
     }
 
-    /// Opens, claims and deletes one record. Returns the time of the claim.
-    pub async fn probe(&mut self) -> Result<Duration, Fault> {
-        Ok(self.with_records(1, claim_once).await?.into_iter().sum())
+    /// Times the claim of a new record, by the driver [as a director calls it](super::for_director).
+    pub async fn time_claim(&mut self, director: &Arc<dyn Arbiter>) -> Result<Duration, Fault> {
+        let times = self.with_records(1, async |_, spare| claim_once(director, spare).await);
+        Ok(times.await?.into_iter().sum())
     }
 
     /// Deletes what a failed or cancelled step has left.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_dataplane::Sources;
 use leasehold_model::{Code, Condition, Config, Instance, Role};
@@ -34,6 +35,8 @@ pub(crate) struct Inputs {
     pub(crate) sources: Sources,
     pub(crate) data_dir: PathBuf,
     pub(crate) report: ReportSender,
+    /// How long a claim took in the last check of an approved arbiter.
+    pub(crate) claim_time: watch::Sender<Option<Duration>>,
 }
 
 /// Starts the spare vote's task on the current runtime, and the thread if there is a cluster file.
@@ -115,9 +118,14 @@ impl Task {
                 sleep_until(next_check).await;
                 self.check_route(setting).await?;
                 if has_passed {
-                    return test.run_without_races().await;
+                    test.run_without_races().await?;
+                } else {
+                    test.run(None).await?;
+                    tracing::info!("the arbiter has passed its test");
                 }
-                test.run(None).await.map(|_| tracing::info!("the arbiter has passed its test"))
+                // A failure here must not cost the whole test.
+                self.inputs.claim_time.send_replace(test.time_claim(&arbiter).await.ok());
+                Ok(())
             };
             next_check = tokio::select! {
                 result = check => Instant::now() + approval.handle_check(result),
@@ -204,6 +212,9 @@ impl Task {
             && let Some(fault) = condition.filter(|found| found.code != Code::ArbiterUntested)
         {
             tracing::warn!("{}", fault.text());
+        }
+        if arbiter.is_none() || !is_approved {
+            self.inputs.claim_time.send_replace(None);
         }
         self.configured
             .send_replace(arbiter.map(|arbiter| ConfiguredArbiter { arbiter, is_approved }));

@@ -47,6 +47,7 @@ pub(crate) struct View {
     pub(crate) governor: governor::Handle,
     pub(crate) open: watch::Receiver<OpenLeases>,
     pub(crate) lateness: watch::Receiver<Lateness>,
+    pub(crate) claim_time: watch::Receiver<Option<Duration>>,
     pub(crate) health: watch::Receiver<Health>,
     pub(crate) reasons: watch::Receiver<Reasons>,
     pub(crate) check_results: OnDemand<CheckResults>,

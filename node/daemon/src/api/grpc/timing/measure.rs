@@ -75,6 +75,7 @@ impl ControlService {
             round_trips_us: round_trips.into_iter().collect(),
             sync_us: sync_us?,
             late_us: micros(self.view.lateness.borrow().recent()),
+            claim_us: self.view.claim_time.borrow().map(micros),
             unfit: self.unfit.clone(),
         })
     }
