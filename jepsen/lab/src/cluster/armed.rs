@@ -54,7 +54,7 @@ impl Cluster {
         self.wait_longer_for("the pair to arm", ARMED_WITHIN, || self.is_armed().then_some(()))
     }
 
-    /// Ends the connection to the arbiter that a member's last daemon has left open, as systemd would.
+    /// Ends the connection to the arbiter that a member's last daemon has left open, as a reboot would.
     pub(super) fn end_ssh_clients(&self, index: usize) {
         for pid in self.arbiter.iter().flat_map(|_| self.nodes[index].host.processes()) {
             if fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name == "ssh\n") {

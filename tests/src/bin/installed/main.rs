@@ -2,8 +2,10 @@
 //! takes minutes, so `.ci/installed` runs this program and `cargo test` does not.
 #![expect(clippy::print_stdout, reason = "the transcript is this program's output")]
 
+mod arbiter;
 mod guest;
 mod migration;
+mod native;
 mod reload;
 mod site;
 mod witness;
@@ -40,6 +42,7 @@ fn main() -> Result<()> {
     leasehold_lab::sweep();
     match &std::env::args().collect::<Vec<_>>()[..] {
         [_, part, packages] if part == "witness" => witness::run(Path::new(packages)),
+        [_, part, packages] if part == "arbiter" => arbiter::run(Path::new(packages)),
         [_, part, packages] if part == "migration" => migration::run(Path::new(packages)),
         [_, part, packages] if part == "director" => director(Path::new(packages)),
         _ => bail!("run this by `sh .ci/installed`"),

@@ -2,54 +2,20 @@
 //! need its vote for a failover. Afterwards, the machine serves for the test of reloads.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use leasehold_lab::cluster::instance;
-use leasehold_lab::{Host, Lan, Mac, PinDir, Process, Program, Returns, Scratch};
-use leasehold_tests::{INSTANCE, emulator, examples, settings};
+use leasehold_lab::{Host, Lan, Scratch};
+use leasehold_tests::{INSTANCE, examples};
 
 use crate::guest::{ADDRESS, Guest};
+use crate::native::{Director, fail_over};
 use crate::reload;
-use crate::site::{LONG, TTL, VIP, unpack};
+use crate::site::{LONG, VIP, unpack};
 
 const UNIT: &str = "leasehold-witness@shop";
 const CLI: &str = "leasehold --data-dir /var/lib/leasehold-witness/shop";
-
-struct Director {
-    daemon: Process,
-    mac: Mac,
-    data_dir: PathBuf,
-}
-
-impl Director {
-    /// Starts ds1 or ds2 with the cluster file in `folder`.
-    fn start(nth: u16, binary: &str, folder: &Path, lan: &Lan) -> Result<Self> {
-        let name = format!("ds{nth}");
-        let host = Host::new(&name)?;
-        let mac = lan.attach(&host, "eth0", nth)?.mac;
-        let daemon = Program::new(&name, binary)
-            .args(["run", "--cluster-file"])
-            .arg(folder.join("cluster.toml"))
-            .arg("--data-dir")
-            .arg(folder.join(&name))
-            .start(&host)?;
-        Ok(Self { daemon, mac, data_dir: folder.join(name) })
-    }
-}
-
-impl Drop for Director {
-    /// Removes the fence, if the host has become a member.
-    fn drop(&mut self) {
-        let _ = self.daemon.kill_tree();
-        if self.data_dir.join("node.json").exists() {
-            let settings = settings(&self.data_dir);
-            let cluster = settings["cluster"].as_str().unwrap_or_default();
-            drop(PinDir::new(format!("/sys/fs/bpf/leasehold/{cluster}-{}", settings["node"])));
-        }
-    }
-}
 
 pub(crate) fn run(packages: &Path) -> Result<()> {
     let (folder, package) = (Scratch::new()?, packages.join("new.deb"));
@@ -70,7 +36,7 @@ pub(crate) fn run(packages: &Path) -> Result<()> {
     let outcome = set_up(&mut guest)
         .and_then(|()| rotate_secret(&mut guest, &client, &binary, &secret))
         .and_then(|()| reload_nothing(&mut guest))
-        .and_then(|()| fail_over(&client, &directors))
+        .and_then(|()| fail_over(&client, &directors[0], directors[1].mac))
         .and_then(|()| inspect(&mut guest));
     if outcome.is_err() {
         directors.iter().for_each(|director| println!("{}", director.daemon.output().join("\n")));
@@ -128,29 +94,6 @@ fn reload_nothing(guest: &mut Guest) -> Result<()> {
     guest.show(&format!("{CLI} wait --timeout {}s", LONG.as_secs()))?;
     let after = (guest.processes(UNIT)?, guest.run(&history)?);
     ensure!(before == after, "the processes and revisions were {before:?}, and are {after:?}");
-    Ok(())
-}
-
-/// The holder loses its power, so it can hand over neither its lease nor its vote.
-fn fail_over(client: &Host, [holder, standby]: &[Director; 2]) -> Result<()> {
-    emulator::observe(client, VIP)?.wait_for(VIP, Some(holder.mac), LONG)?;
-    let observer = emulator::observe(client, VIP)?;
-    observer.wait_for(VIP, Some(holder.mac), LONG)?;
-    holder.daemon.freeze_tree()?;
-    holder.daemon.host().ip("link set eth0 down")?;
-    holder.daemon.kill_tree()?;
-    observer.wait_for(VIP, Some(standby.mac), LONG)?;
-    let seen = observer.stop()?;
-    let outage = seen.outage(VIP, seen.started_ns).context("the power loss caused no outage")?;
-    let outage = Duration::from_nanos(outage.length_ns);
-    let duplicates = seen.duplicates(VIP, Returns::AtMost(0));
-    println!(
-        "== power loss of the holder: down for {} ms, {} duplicates",
-        outage.as_millis(),
-        duplicates.len()
-    );
-    ensure!(duplicates.is_empty(), "{duplicates:?}");
-    ensure!(outage <= TTL * 2, "an outage of {:?} is allowed", TTL * 2);
     Ok(())
 }
 
