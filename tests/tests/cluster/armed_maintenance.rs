@@ -87,15 +87,19 @@ impl Site {
         Ok(self.cluster.daemon(member)?.output().iter().filter(|line| line.contains(text)).count())
     }
 
-    /// Runs `recover` on a copy of ds2's data, and returns all of its output.
-    fn recover_copy(&self, typed: &str) -> Result<String> {
+    /// Runs `recover` on a copy of ds2's data, and returns all of its output. The shell line `operator`
+    /// runs once the arbiter has been read, and prints the confirmation.
+    fn recover_copy(&self, operator: &str) -> Result<String> {
         let script = format!(
-            r#"cp -aT "$1" "$1.copy" && "$0" --data-dir "$1.copy" recover --cluster-file {FILE} 2>&1; echo exit $?"#
+            r#"cp -aT "$1" "$1.copy"; : >/run/output
+            (timeout 30 sh -c 'until grep -q "spare vote" /run/output; do sleep 0.1; done'; {operator}) |
+                "$0" --data-dir "$1.copy" recover --cluster-file {FILE} >/run/output 2>&1
+            echo exit $?; cat /run/output"#
         );
         let node = &self.cluster.nodes()[1];
         let [binary, data] =
             [&find_binary()?, &node.data_dir].map(|path| path.display().to_string());
-        Ok(node.host.feed("sh", &["-c", &script, &binary, &data], typed)?)
+        Ok(node.host.run("sh", &["-c", &script, &binary, &data])?)
     }
 }
 
@@ -188,14 +192,15 @@ fn recover_claims_the_spare_vote_once_it_is_confirmed_and_works_without_the_arbi
     site.cluster.stop(1)?;
     site.start_arbiter()?;
 
-    let refused = site.recover_copy("no\n")?;
+    let refused = site.recover_copy("echo no")?;
     assert!(refused.contains("without a recovery") && open.exists(), "{refused}");
     let won = open.with_extension("won.1");
-    fs::rename(&open, &won)?;
-    let refused = site.recover_copy("no\n")?;
+    let overtaken = site.recover_copy(&format!("mv {open:?} {won:?}; echo ds1"))?;
+    assert!(overtaken.contains("exit 1") && overtaken.contains("so it still runs"), "{overtaken}");
+    let refused = site.recover_copy("echo no")?;
     assert!(refused.contains("ds1 has won the spare vote"), "{refused}");
     fs::rename(&won, &open)?;
-    let done = site.recover_copy("ds1\n")?;
+    let done = site.recover_copy("echo ds1")?;
     assert!(done.contains("exit 0") && !open.exists() && !won.exists(), "{done}");
 
     site.stop_arbiter()?;

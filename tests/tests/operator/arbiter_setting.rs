@@ -2,9 +2,10 @@
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, instance};
-use leasehold_lab::{Host, Program, Result, find_binary};
+use leasehold_lab::{Host, Program, Result, find_binary, until};
 use leasehold_tests::{Folder, INSTANCE, examples, root};
 
 const FILE: &str = "/etc/leasehold/cluster.toml";
@@ -129,12 +130,22 @@ cd "${0%/*}"
 password=$1
 shift
 echo "$1" >>calls
+[ ! -e slow ] || sleep 0.4
 [ ! -e silent ] || exit 0
 [ ! -e read-only ] || [ "$1" = read ] || { echo "$password may not write" >&2; exit 1; }
 # By the fifth record, the races have begun.
 [ ! -e racy ] || [ "$1" != claim ] || [ "$(grep -c open calls)" -lt 5 ] || exec echo "won $3"
 set -- records "$@"
 "#;
+
+/// A check of a slow store takes longer than a change, so it would never end if each change restarted it.
+fn arm_while_the_vips_change(cluster: &Cluster) -> Result<()> {
+    let mut vips = [VIP, Ipv4Addr::new(192, 168, 1, 99).into()].into_iter().cycle();
+    until("the pair to arm", Duration::from_secs(180), || {
+        let changed = cluster.apply("toml", &instance(INSTANCE, 88, &[vips.next()?]));
+        (changed.is_ok() && cluster.is_armed()).then_some(())
+    })
+}
 
 #[test]
 fn a_command_is_tested_once_and_stays_on_its_host() -> Result<()> {
@@ -155,6 +166,8 @@ fn a_command_is_tested_once_and_stays_on_its_host() -> Result<()> {
     }
     cluster.wait_until_armed()?;
     assert_eq!(folder.join("records").read_dir().unwrap().count(), 1);
+    let measured = cluster.cli(0, &["timing", "--measure"])?;
+    assert!(measured.contains("a claim at the arbiter takes"), "{measured}");
 
     fs::write(folder.join("calls"), "").unwrap();
     cluster.stop(0)?;
@@ -163,6 +176,8 @@ fn a_command_is_tested_once_and_stays_on_its_host() -> Result<()> {
     let calls = fs::read_to_string(folder.join("calls")).unwrap();
     assert!(calls.matches("claim").count() < 20, "{calls}");
     with_fault(&cluster, "read-only", "arbiter_failing", "... may not write")?;
+    fs::write(folder.join("slow"), "").unwrap();
+    arm_while_the_vips_change(&cluster)?;
 
     cluster.apply("toml", &instance(INSTANCE, 88, &[VIP]))?;
     cluster.cli(0, &["export", "--to-cluster-file"])?;

@@ -104,6 +104,20 @@ fn checkpoints_find_every_position_after_a_fork_and_none_before_it() {
     }
 }
 
+#[test]
+fn one_director_at_a_new_address_may_be_a_copy_only_if_it_can_win_the_third_vote() {
+    for (third, may_be_a_copy) in [(NodeId::spare(7), true), (NodeId(99), false)] {
+        let (mut log, b) = with_lineage();
+        log.apply(Command::Forks(Forks::default()));
+        log.index += 1;
+        log.state.apply_voters(log.index, vec![[A, b, third].into()]);
+        let before = log.state.position(A);
+        start(&mut log, b, 2);
+        log.apply(Command::Address { node: b, address: "copy:7400".to_owned() });
+        assert_eq!(log.state.was_at(before), !may_be_a_copy);
+    }
+}
+
 /// A version that computed another digest would see a fork in every rolling upgrade.
 #[test]
 fn the_digest_of_format_9_never_changes() {
