@@ -96,7 +96,17 @@ impl TimingMeasurement {
         self.answers().filter_map(|(_, member)| member.claim_us).max().map(Duration::from_micros)
     }
 
-    /// The fastest profile that has enough slack, leaves time for a claim, and that every member can
+    /// Whether `timing` has enough slack, and leaves time for a claim. A claim calls for no more than
+    /// the ttl of `relaxed`: a longer ttl would cost more at the holder's death than it saves at the
+    /// standby's.
+    #[must_use]
+    pub fn allows(&self, timing: &Timing) -> bool {
+        let covers_claim = timing.ttl >= Timing::profile(Profile::Relaxed).ttl
+            || self.worst_claim().is_none_or(|claim| is_claim_in_time(claim, timing.ttl));
+        timing.slack >= self.slack_needed() && covers_claim
+    }
+
+    /// The fastest profile that these measurements [allow](Self::allows), and that every member can
     /// run. If there is none, returns the usable profile with the most slack. Never returns
     /// [`Profile::Fastest`]: a large configuration change can overload a cluster with that profile,
     /// and measurements can't predict this.
@@ -108,11 +118,7 @@ impl TimingMeasurement {
                 .into_iter()
                 .filter(|profile| *profile != Profile::Fastest && self.unfit(*profile).is_none())
         };
-        let claim = self.worst_claim().unwrap_or_default();
-        let enough = fit().find(|profile| {
-            slack(profile) >= self.slack_needed()
-                && is_claim_in_time(claim, Timing::profile(*profile).ttl)
-        });
+        let enough = fit().find(|profile| self.allows(&Timing::profile(*profile)));
         enough.or_else(|| fit().max_by_key(slack)).unwrap_or(Profile::Lifetime)
     }
 
@@ -243,12 +249,15 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_must_take_less_than_half_the_ttl() {
+    fn a_slow_claim_lengthens_the_ttl_up_to_a_second() {
         let recommended = [124, 125, 400, 5000].map(|ms| {
             let member = MemberMeasurement { claim_us: Some(ms * 1000), ..Default::default() };
             TimingMeasurement { members: [("ds1".to_owned(), Some(member))].into() }.recommended()
         });
-        assert_eq!(recommended, [Profile::Fast, Profile::Default, Profile::Relaxed, Profile::Wan]);
+        assert_eq!(
+            recommended,
+            [Profile::Fast, Profile::Default, Profile::Relaxed, Profile::Relaxed]
+        );
     }
 
     #[test]

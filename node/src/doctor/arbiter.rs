@@ -16,9 +16,8 @@ use super::{DaemonReport, Finding};
 
 const CHECK: &str = "arbiter";
 
-/// A slow store gets fewer races and claims, so that `bundle` need not give up on `doctor`.
+/// A slow store gets fewer races, so that `bundle` need not give up on `doctor`.
 const TEST_FOR: Duration = Duration::from_secs(30);
-const TIMED_CLAIMS: usize = 5;
 
 pub(super) async fn examine(cluster_file: &Path, report: Option<&DaemonReport>) -> Vec<Finding> {
     let found = run_checks(cluster_file, report).await;
@@ -57,15 +56,12 @@ async fn run_checks(path: &Path, report: Option<&DaemonReport>) -> Result<Vec<Fi
     let bare = driver(setting, path, Sources::default());
     let director = for_director(bare.clone(), setting);
     let mut test = FitnessTest::new(bare, setting);
-    let (end, mut times) = (Instant::now() + TEST_FOR, vec![test.time_claim(&director).await?]);
-    while times.len() < TIMED_CLAIMS && Instant::now() < end {
-        times.push(test.time_claim(&director).await?);
-    }
-    times.sort();
+    let end = Instant::now() + TEST_FOR;
+    let median = test.time_claims(&director).await?;
     let races = test.run(Some(end)).await?;
     let timing = report.and_then(|report| report.status.cluster.timing.as_ref());
     let ttl = timing.map_or(file.first_timing().ttl, |timing| Duration::from_millis(timing.ttl_ms));
-    Ok(vec![Finding::ok(CHECK, route), passed(races), claim_time(times[times.len() / 2], ttl)])
+    Ok(vec![Finding::ok(CHECK, route), passed(races), claim_time(median, ttl)])
 }
 
 fn passed(races: usize) -> Finding {

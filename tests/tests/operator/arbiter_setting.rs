@@ -130,11 +130,11 @@ cd "${0%/*}"
 password=$1
 shift
 echo "$1" >>calls
-[ ! -e slow ] || sleep 0.4
+[ ! -e slow ] || sleep 0.2
 [ ! -e silent ] || exit 0
 [ ! -e read-only ] || [ "$1" = read ] || { echo "$password may not write" >&2; exit 1; }
-# By the fifth record, the races have begun.
-[ ! -e racy ] || [ "$1" != claim ] || [ "$(grep -c open calls)" -lt 5 ] || exec echo "won $3"
+# By the eighth record, the races have begun.
+[ ! -e racy ] || [ "$1" != claim ] || [ "$(grep -c open calls)" -lt 8 ] || exec echo "won $3"
 set -- records "$@"
 "#;
 
@@ -174,7 +174,7 @@ fn a_command_is_tested_once_and_stays_on_its_host() -> Result<()> {
     cluster.run(0)?;
     cluster.wait_until_armed()?;
     let calls = fs::read_to_string(folder.join("calls")).unwrap();
-    assert!(calls.matches("claim").count() < 20, "{calls}");
+    assert!(calls.matches("claim").count() < 40, "{calls}");
     with_fault(&cluster, "read-only", "arbiter_failing", "... may not write")?;
     fs::write(folder.join("slow"), "").unwrap();
     arm_while_the_vips_change(&cluster)?;

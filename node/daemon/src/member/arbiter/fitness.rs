@@ -21,6 +21,8 @@ const COMMAND_RACES_AT_ONCE: usize = 2;
 /// SeaweedFS takes 2 s for each race.
 const S3_RACES_AT_ONCE: usize = 20;
 
+const TIMED_CLAIMS: usize = 3;
+
 const FIRST: NodeId = NodeId(1);
 const SECOND: NodeId = NodeId(2);
 
@@ -58,10 +60,16 @@ impl FitnessTest {
         self.with_records(1, claim_deleted).await.map(drop)
     }
 
-    /// Times the claim of a new record, by the driver [as a director calls it](super::for_director).
-    pub async fn time_claim(&mut self, director: &Arc<dyn Arbiter>) -> Result<Duration, Fault> {
-        let times = self.with_records(1, async |_, spare| claim_once(director, spare).await);
-        Ok(times.await?.into_iter().sum())
+    /// The median time of a claim, by the driver [as a director calls it](super::for_director).
+    pub async fn time_claims(&mut self, director: &Arc<dyn Arbiter>) -> Result<Duration, Fault> {
+        let mut times = Vec::new();
+        for _ in 0..TIMED_CLAIMS {
+            times.extend(
+                self.with_records(1, async |_, spare| claim_once(director, spare).await).await?,
+            );
+        }
+        times.sort();
+        Ok(times[TIMED_CLAIMS / 2])
     }
 
     /// Deletes what a failed or cancelled step has left.

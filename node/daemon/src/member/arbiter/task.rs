@@ -117,14 +117,14 @@ impl Task {
                 }
                 sleep_until(next_check).await;
                 self.check_route(setting).await?;
+                let claim_time = test.time_claims(&arbiter).await?;
                 if has_passed {
                     test.run_without_races().await?;
                 } else {
                     test.run(None).await?;
                     tracing::info!("the arbiter has passed its test");
                 }
-                // A failure here must not cost the whole test.
-                self.inputs.claim_time.send_replace(test.time_claim(&arbiter).await.ok());
+                self.inputs.claim_time.send_replace(Some(claim_time));
                 Ok(())
             };
             next_check = tokio::select! {

@@ -59,7 +59,7 @@ impl ControlService {
         }
         if asked.is_none() {
             message += "; from now on it is adjusted automatically";
-        } else if timing.slack < survey.slack_needed() && timing.name() != Some(recommended) {
+        } else if !survey.allows(&timing) && timing.name() != Some(recommended) {
             message += &format!("; current measurements recommend the profile {recommended}");
         }
         Ok(done_if(timing != current || was_auto != asked.is_none(), message))
