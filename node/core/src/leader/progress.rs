@@ -62,15 +62,10 @@ impl Progress {
         self.members.retain(|node, _| state.members.contains_key(node));
     }
 
-    /// Restarts the timers after this node stalled: the latest entries may not have been sent yet.
-    pub(super) fn handle_stall(&mut self, now: BootNanos) {
+    /// Restarts the timers of the latest entries, because no member could act on them yet: this node
+    /// has stalled, or a revocation is not cleared.
+    pub(super) fn restart_timers(&mut self, now: BootNanos) {
         self.recent.iter_mut().for_each(|(_, applied)| *applied = now);
-    }
-
-    /// Restarts the timers from the entry `index` on, because no member may act on it yet.
-    pub(super) fn handle_uncleared(&mut self, index: u64, now: BootNanos) {
-        let uncleared = self.recent.iter_mut().filter(|(entry, _)| *entry >= index);
-        uncleared.for_each(|(_, applied)| *applied = now);
     }
 
     pub(super) fn handle_timeout(&mut self, now: BootNanos) {

@@ -74,6 +74,27 @@ fn a_slow_director_gets_grants_less_and_less_often() {
 }
 
 #[test]
+fn a_director_that_waits_out_two_revocations_is_not_slow() {
+    let mut site = Site::new(1);
+    site.commit(Command::RenewWithVoters);
+    site.run(TTL);
+    site.director(DS1).delay = Duration::MAX;
+    for next in [Some(DS2), Some(DS1)] {
+        let epoch = site.state.leases[&GROUP].epoch;
+        site.commit(Command::Release { group: GROUP, epoch, next, cause: Cause::Expired });
+    }
+    site.run(TTL + 3);
+    assert!(site.leader.has_uncleared_revocation());
+    let cleared = Liveness { cleared: site.state.applied, ..Liveness::default() };
+    site.leader.handle_liveness(cleared, site.now);
+    site.director(DS1).delay = Duration::ZERO;
+    site.run(2);
+    let text = site.leader.explain(GROUP, site.now, 0).unwrap().to_string();
+    assert!(!text.contains("too slow"), "{text}");
+    assert_eq!(site.state.leases[&GROUP].holder, Some(DS1));
+}
+
+#[test]
 fn a_slow_director_serves_where_no_other_can() {
     let mut site = Site::new(1);
     site.commit(Command::Drain { node: DS3, drained: true });
