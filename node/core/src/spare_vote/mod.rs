@@ -163,7 +163,8 @@ impl SpareKeeper {
             }
             (Some(Record::Missing), true) => {
                 let why = "the arbiter lacks the spare vote's record, which must never be restored";
-                Some(Condition::new(Code::SpareVoteLost, why))
+                let remedy = "start or reconnect the other director, and undo any change of [cluster.arbiter]";
+                Some(Condition::new(Code::SpareVoteLost, why).with_remedy(remedy))
             }
             (Some(Record::Missing), false) if spare.is_some() => Some(failing(
                 "it lacks the spare vote's record, so it was wiped, or the directors use different stores",

@@ -115,6 +115,16 @@ fn only_an_answer_that_names_this_director_for_this_spare_is_a_win() {
 }
 
 #[test]
+fn a_lone_director_that_calls_another_store_is_told_to_undo_that() {
+    let state = armed();
+    let (alone, mut keeper) = (View { misses_peer: true, ..view(&state) }, SpareKeeper::default());
+    assert_eq!(time_of(Action::Claim(SPARE), &mut keeper, alone, 0), Some(0));
+    keeper.handle_claimed(SPARE, Ok(Record::Missing));
+    let condition = keeper.condition(&alone).unwrap();
+    assert!(condition.remedy.unwrap().ends_with("undo any change of [cluster.arbiter]"));
+}
+
+#[test]
 fn a_director_claims_later_or_never_if_its_win_would_help_less() {
     let state = armed();
     let alone = View { misses_peer: true, ..view(&state) };
