@@ -84,14 +84,13 @@ fn a_director_that_waits_out_two_revocations_is_not_slow() {
         site.commit(Command::Release { group: GROUP, epoch, next, cause: Cause::Expired });
     }
     site.run(TTL + 3);
-    assert!(site.leader.has_uncleared_revocation());
+    let lag = |site: &Site| site.leader.reports.get(DS1).unwrap().lag;
+    assert_eq!(lag(&site), Lag::None);
     let cleared = Liveness { cleared: site.state.applied, ..Liveness::default() };
     site.leader.handle_liveness(cleared, site.now);
     site.director(DS1).delay = Duration::ZERO;
     site.run(2);
-    let text = site.leader.explain(GROUP, site.now, 0).unwrap().to_string();
-    assert!(!text.contains("too slow"), "{text}");
-    assert_eq!(site.state.leases[&GROUP].holder, Some(DS1));
+    assert_eq!((site.state.leases[&GROUP].holder, lag(&site)), (Some(DS1), Lag::None));
 }
 
 #[test]
