@@ -81,6 +81,19 @@ fn assert_undisturbed(cluster: &Cluster, fault: impl FnOnce() -> Result<()>) -> 
 }
 
 #[test]
+fn a_holder_without_a_leader_still_says_that_it_refuses_clients() -> Result<()> {
+    let cluster = Cluster::start(&Plan::as_shipped(find_binary()?))?;
+    let hook = "retry_notify_master = true\nnotify_master = '/bin/false'\n";
+    cluster.apply("toml", &(instance(INSTANCE, 88, &[VIP]) + hook))?;
+    let holder = cluster.settled(INSTANCE)?;
+    cluster.eventually_prints(holder, &["status"], "notify_master exited")?;
+    block(&cluster, &[Traffic::Tcp(PORT)])?;
+    let status = cluster.eventually_prints(holder, &["status"], "Holders keep their VIPs")?;
+    assert!(status.contains("DOWN: 0 of 1 instances served"), "{status}");
+    Ok(())
+}
+
+#[test]
 fn the_holder_renews_over_the_vips_link_while_the_members_port_is_blocked() -> Result<()> {
     let cluster = serving(None)?;
     assert_undisturbed(&cluster, || block(&cluster, &[Traffic::Tcp(PORT), Traffic::Udp(PORT)]))?;

@@ -3,6 +3,7 @@
 
 mod absences;
 mod flapping;
+mod own_report;
 pub(crate) mod scripts;
 mod secrets;
 mod survey;
@@ -16,7 +17,7 @@ use serde::{Deserialize, Serialize};
 pub use absences::is_joining;
 pub use flapping::flapping;
 pub use leasehold_model::HealthVerdict;
-pub use survey::as_listed;
+pub use own_report::list_own_report;
 pub(crate) use survey::survey;
 
 /// The maximum number of conditions in a list, apart from the first of each code.
@@ -245,6 +246,7 @@ fn headline(
 
 #[cfg(test)]
 mod tests {
+    use super::survey::as_listed;
     use super::*;
 
     #[test]

@@ -118,7 +118,7 @@ fn real_servers(
 
 /// The director's conditions for one group, each with the severity that it has for the cluster.
 #[expect(clippy::wildcard_enum_match_arm, reason = "most codes keep their severity")]
-fn of_group(
+pub(super) fn of_group(
     state: &State,
     director: &Director<'_>,
     candidacy: &Candidacy,
@@ -173,8 +173,7 @@ fn of_group(
 }
 
 /// A member's condition as it is listed, as far as that needs no comparison with other members.
-#[must_use]
-pub fn as_listed(own: &Condition) -> Option<Condition> {
+pub(super) fn as_listed(own: &Condition) -> Option<Condition> {
     let is_normal =
         matches!(own.code, Code::RoleStandby | Code::CloudRecovered) || own.code.has(Tag::Pending);
     let severity = if is_normal { Severity::Notice } else { own.severity };

@@ -81,7 +81,7 @@ impl<'a> PlacementInput<'a> {
     }
 
     /// The slots of some of the state's [units](State::units).
-    pub(super) fn slots_of(
+    pub fn slots_of(
         &self,
         units: impl Iterator<Item = (Unit<'a>, GroupId, &'a Lease)>,
     ) -> Vec<Slot<'a>> {

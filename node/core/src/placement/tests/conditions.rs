@@ -4,7 +4,7 @@ use leasehold_model::{Down, Severity, Since};
 use serde_json::json;
 
 use super::*;
-use crate::cluster_health::{ClusterHealth, ListedCondition};
+use crate::cluster_health::{ClusterHealth, ListedCondition, list_own_report};
 
 /// ds1 holds the group, and all three directors have checked revision 2.
 pub(super) fn serving() -> World {
@@ -50,6 +50,25 @@ fn a_script_that_cannot_start_costs_the_vip_once_it_is_known_to_run_elsewhere() 
     world.report(2).conditions.add("web", Code::ScriptFailed, "script chk exited with 1");
     world.groups[0].over = true;
     assert_eq!(world.decisions(), [], "it runs and fails on ds2, and passes nowhere");
+}
+
+#[test]
+fn a_holder_lists_its_own_outage_as_the_leader_would() {
+    let faults: [fn(&mut Eligibility); 2] = [
+        |report| report.conditions.add("web", Code::HookFailed, "it exited with 1"),
+        |report| report.interfaces_up.clear(),
+    ];
+    for fault in faults {
+        let mut world = serving();
+        fault(world.report(1));
+        let (state, report) = (world.state.clone(), world.report(1).clone());
+        let list =
+            |served: &[Slot<'_>]| list_own_report(&state, (NodeId(1), "ds1"), &report, served);
+        let listed = world.with(|_, _, slots| list(slots));
+        assert_eq!(listed, health(&mut world).conditions);
+        assert_eq!(listed[0].severity, Severity::Down);
+        assert!(list(&[]).iter().all(|on_standby| on_standby.severity < Severity::Down));
+    }
 }
 
 #[test]

@@ -3,9 +3,12 @@
 use std::time::Duration;
 
 use leasehold_model::{Code, Condition, ForeignMaster, Severity};
-use leasehold_node_core::cluster_health::{ClusterHealth, Collector, as_listed, flapping};
+use leasehold_node_core::cluster_health::{
+    ClusterHealth, Collector, ListedCondition, flapping, list_own_report,
+};
 use leasehold_node_core::events::NoQuorum;
 use leasehold_node_core::forks::loss_condition;
+use leasehold_node_core::leader::{PlacementInput, Reports};
 use leasehold_node_core::placement::FailoverPreview;
 use leasehold_node_core::timers::JOINS_WITHIN;
 use leasehold_node_core::{migration, votes};
@@ -23,17 +26,11 @@ impl View {
     ) -> ClusterHealth {
         let findings = preview.and_then(|preview| preview.findings.clone());
         let findings = findings.map(|found| found.with_absences(&presence.state, unix_ms()));
-        let own = findings.is_none().then(|| self.eligibility.borrow().conditions.clone());
+        let mut own = if findings.is_none() { self.own_conditions(presence) } else { Vec::new() };
         let mut found = Collector::default();
-        for (instance, condition) in own.iter().flat_map(|own| own.iter()) {
-            if let Some(condition) = as_listed(condition) {
-                found.add(Some(&self.name), instance, condition);
-            }
-        }
         // Just after a start or an election, no report has the loss that the log has.
-        let reported = own.iter().flat_map(|own| own.iter()).map(|(_, own)| own.code);
-        let listed = findings.iter().flat_map(|all| &all.conditions).map(|listed| listed.code);
-        if reported.chain(listed).all(|code| code != Code::ForkLost)
+        let of_leader = findings.iter().flat_map(|all| &all.conditions);
+        if own.iter().chain(of_leader).all(|listed| listed.code != Code::ForkLost)
             && let Some(loss) =
                 loss_condition(&presence.state.known_forks(), &presence.state, &presence.closed)
         {
@@ -75,11 +72,20 @@ impl View {
         if presence.no_quorum.is_none() || presence.liveness.has_quorum {
             add_unserved(&mut found, presence, preview);
         }
-        ClusterHealth::new(
-            found.into_list(),
-            findings.as_ref(),
-            presence.state.config.instances.len(),
-        )
+        own.extend(found.into_list());
+        ClusterHealth::new(own, findings.as_ref(), presence.state.config.instances.len())
+    }
+
+    fn own_conditions(&self, presence: &Presence) -> Vec<ListedCondition> {
+        let (state, no_reports) = (&presence.state, Reports::default());
+        // Otherwise the leases that the log gives to this member may have moved.
+        let renews = presence.liveness.has_quorum && state.has_start(self.node, self.incarnation);
+        let served = state.units().filter(|(_, group, lease)| {
+            renews && lease.holder == Some(self.node) && presence.is_served(*group, lease)
+        });
+        let served = PlacementInput::new(state, &no_reports, |_, _| false).slots_of(served);
+        let report = self.eligibility.borrow().clone();
+        list_own_report(state, (self.node, &self.name), &report, &served)
     }
 
     /// Why this member does not know the whole truth, if it does not.

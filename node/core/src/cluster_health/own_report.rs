@@ -1,0 +1,49 @@
+//! What a member lists from its own report while it lacks the leader's findings.
+
+use std::collections::BTreeSet;
+
+use leasehold_model::{Eligibility, NodeId, Role, Severity};
+use leasehold_raft_core::state::State;
+
+use super::survey::{as_listed, of_group};
+use super::{Collector, ListedCondition};
+use crate::placement::{Comparison, Director, Lag, Slot};
+
+/// `served` has the groups that the member serves. The leader's rules decide whether they are down.
+#[must_use]
+pub fn list_own_report(
+    state: &State,
+    (node, name): (NodeId, &str),
+    report: &Eligibility,
+    served: &[Slot<'_>],
+) -> Vec<ListedCondition> {
+    // Whether a holder refuses clients depends only on its report.
+    let holder = &Director {
+        node,
+        name,
+        report: Some(report),
+        role: Role::Director,
+        drained: false,
+        votes: false,
+        may_claim: false,
+        lag: Lag::None,
+    };
+    let comparison = Comparison::of(std::slice::from_ref(holder), served);
+    let (mut found, mut down) = (Collector::default(), BTreeSet::new());
+    for slot in served {
+        let instances = || slot.members.iter().map(|(instance, _)| *instance);
+        let candidacy = &comparison.candidacy(holder, slot);
+        for condition in of_group(state, holder, candidacy, slot, &[(holder, candidacy)]) {
+            if condition.severity == Severity::Down {
+                down.extend(instances().map(|instance| (Some(instance), condition.code)));
+                found.add(Some(name), instances(), condition);
+            }
+        }
+    }
+    for (instance, own) in report.conditions.iter() {
+        if let Some(condition) = as_listed(own).filter(|_| !down.contains(&(instance, own.code))) {
+            found.add(Some(name), instance, condition);
+        }
+    }
+    found.into_list()
+}
