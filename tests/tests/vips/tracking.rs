@@ -269,9 +269,32 @@ fn a_failed_hook_is_a_condition_until_it_succeeds_or_the_lease_ends() -> Result<
         "retry_notify_master = true\ndirector.ds1.priority = 200\n\
          notify_master = '/bin/sh -c \"test ! -e {folder}/$(readlink /proc/self/ns/net)\"'\n"
     ))?;
-    assert!(site.wait_for_status("on ds1: notify_master exited")?.contains("DOWN"));
+    let status = site.wait_for_status("on ds1: notify_master exited")?;
+    assert!(status.contains("DOWN"), "{status}");
     site.cluster.cli(0, &["move", INSTANCE, "--to", "ds2"])?;
     site.wait_for_status("on ds2: notify_master exited")?;
     site.lower_flag(1);
     site.wait_for_status("OK: 1 of 1").map(drop)
+}
+
+#[test]
+fn a_move_is_checked_by_the_next_leader_if_the_leadership_moves_meanwhile() -> Result<()> {
+    let site = Site::start()?;
+    site.apply(&format!("track_script = {{ chk = {{}} }}\n{}", site.flag_script()))?;
+    let cluster = &site.cluster;
+    let holder = cluster.settled(INSTANCE)?;
+    let leader = cluster.wait_for("a leader", Cluster::leader)?;
+    let faulty = (0..3).find(|other| ![holder, leader].contains(other)).expect("a third director");
+    site.raise_flag(faulty);
+    site.wait_for_status("script chk exited with 1")?;
+
+    // The leader waits two ttls for the fault to end, and the demotion takes its leadership.
+    let name = |director: usize| cluster.nodes()[director].name.as_str();
+    let moving =
+        cluster.member_cli(leader).run_in_background(&["move", INSTANCE, "--to", name(faulty)]);
+    cluster.cli(leader, &["member", "demote", name(leader)])?;
+    assert_ne!(cluster.wait_for("the next leader", Cluster::leader)?, leader);
+    let refusal = moving.result(SOON).expect("an answer").expect_err("a refusal").to_string();
+    assert!(refusal.contains("script chk exited with 1"), "{refusal}");
+    Ok(())
 }

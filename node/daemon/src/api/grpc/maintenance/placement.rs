@@ -30,7 +30,11 @@ impl ControlService {
             let state = self.state();
             let (group, node) = (movable(&state, instance)?, find_node(&state, to)?);
             self.wait_for_reports().await;
-            self.retry_check(|_| self.view.can_hold(instance, node)).await?;
+            match self.retry_check(|_| self.view.can_hold(instance, node)).await {
+                // The reports have gone with the leadership, so the next leader must decide.
+                Err(_) if !self.raft.leadership().borrow().is_leader => continue,
+                checked => checked?,
+            }
             let index = self.propose_for(author, Command::Pin { group, node }).await?.index;
             match self.wait_for_pin(Pin { group, node, index }, &request).await? {
                 PinOutcome::Arrived => {
