@@ -93,6 +93,24 @@ fn every_case_round_trips_through_keepalived() {
     assert!(count > 20, "{count} cases");
 }
 
+#[test]
+fn an_owner_without_preemption_round_trips_beside_equal_directors() {
+    let text = r#"
+        [instance.owned]
+        virtual_router_id = 1
+        interface = "eth0"
+        virtual_ipaddress = ["10.0.0.1/24"]
+        preempt = false
+        director = { ds1 = { priority = 255 }, ds2 = {}, ds3 = {} }
+
+        [instance.other]
+        virtual_router_id = 2
+        interface = "eth0"
+        virtual_ipaddress = ["10.0.0.2/24"]
+    "#;
+    assert_round_trip(&document::parse_toml("owner.toml", text).0.unwrap());
+}
+
 /// Keeps `tests/data/generated` current. These documents are for tests against the real keepalived.
 #[test]
 fn the_generated_documents_are_current() {
@@ -162,8 +180,10 @@ fn assert_round_trip(config: &Config) {
         // The export writes `nobody` as the default user, so that scripts do not run as root.
         expected.global.alerts.script_user.get_or_insert("nobody".to_owned());
     }
-    // The export gives all spares priority 1, which makes them equals.
-    if left_out.iter().any(|path| path.ends_with(&["priority".to_owned()])) {
+    // The import sets `rebalance` where an instance could move between equals. The export can make
+    // that possible: it gives all spares priority 1, and lets an instance with an owner preempt.
+    let mut keys = left_out.iter().filter_map(|path| path.last());
+    if keys.any(|key| key == "priority" || key == "preempt") {
         let rebalance = |name: &String| ["instance", name, "rebalance"].map(String::from).into();
         left_out.extend(config.instances.keys().map(rebalance).collect::<Vec<Vec<String>>>());
     }
