@@ -57,8 +57,8 @@ async fn run_checks(path: &Path, report: Option<&DaemonReport>) -> Result<Vec<Fi
     let director = for_director(bare.clone(), setting);
     let mut test = FitnessTest::new(bare, setting);
     let end = Instant::now() + TEST_FOR;
-    let median = test.time_claims(&director).await?;
-    let races = test.run(Some(end)).await?;
+    let median = test.check_claims(&director).await?;
+    let races = test.run_races(Some(end)).await?;
     let timing = report.and_then(|report| report.status.cluster.timing.as_ref());
     let ttl = timing.map_or(file.first_timing().ttl, |timing| Duration::from_millis(timing.ttl_ms));
     Ok(vec![Finding::ok(CHECK, route), passed(races), claim_time(median, ttl)])

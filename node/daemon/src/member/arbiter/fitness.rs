@@ -44,32 +44,29 @@ impl FitnessTest {
         Self { arbiter, races: 0, races_at_once, records: Vec::new() }
     }
 
-    /// Runs the rest of the test, but starts no race after `end`. Returns the number of races.
-    pub async fn run(&mut self, end: Option<Instant>) -> Result<usize, Fault> {
-        self.run_without_races().await?;
-        while self.races < RACES && end.is_none_or(|end| Instant::now() < end) {
-            self.with_records(self.races_at_once, race).await?;
-            self.races += self.races_at_once;
-        }
-        Ok(std::mem::take(&mut self.races))
-    }
-
-    /// Shows that the store still takes writes, and still honours the condition.
-    pub(super) async fn run_without_races(&mut self) -> Result<(), Fault> {
-        self.with_records(1, claim_twice).await?;
-        self.with_records(1, claim_deleted).await.map(drop)
-    }
-
-    /// The median time of a claim, by the driver [as a director calls it](super::for_director).
-    pub async fn time_claims(&mut self, director: &Arc<dyn Arbiter>) -> Result<Duration, Fault> {
-        let mut times = Vec::new();
-        for _ in 0..TIMED_CLAIMS {
+    /// Shows that the store takes writes and honours the condition. Returns the median time of a claim,
+    /// by the driver [as a director calls it](super::for_director).
+    pub async fn check_claims(&mut self, director: &Arc<dyn Arbiter>) -> Result<Duration, Fault> {
+        let mut times = self
+            .with_records(1, async |bare, spare| claim_twice(director, bare, spare).await)
+            .await?;
+        self.with_records(1, claim_deleted).await?;
+        while times.len() < TIMED_CLAIMS {
             times.extend(
                 self.with_records(1, async |_, spare| claim_once(director, spare).await).await?,
             );
         }
         times.sort();
         Ok(times[TIMED_CLAIMS / 2])
+    }
+
+    /// Runs the remaining races, but starts none after `end`. Returns the number of races.
+    pub async fn run_races(&mut self, end: Option<Instant>) -> Result<usize, Fault> {
+        while self.races < RACES && end.is_none_or(|end| Instant::now() < end) {
+            self.with_records(self.races_at_once, race).await?;
+            self.races += self.races_at_once;
+        }
+        Ok(std::mem::take(&mut self.races))
     }
 
     /// Deletes what a failed or cancelled step has left.
@@ -121,11 +118,18 @@ async fn claim_once(arbiter: &Arc<dyn Arbiter>, spare: NodeId) -> Result<Duratio
     Ok(start.elapsed())
 }
 
-async fn claim_twice(arbiter: &Arc<dyn Arbiter>, spare: NodeId) -> Result<(), Fault> {
-    claim_once(arbiter, spare).await?;
+/// Returns the time of the first claim. The second needs the `bare` driver, since a director does not
+/// send a claim that it knows to be lost.
+async fn claim_twice(
+    director: &Arc<dyn Arbiter>,
+    bare: &Arc<dyn Arbiter>,
+    spare: NodeId,
+) -> Result<Duration, Fault> {
+    let time = claim_once(director, spare).await?;
     let won = Record::WonBy(FIRST);
-    require(answer(arbiter.claim(spare, SECOND)).await?, won, "a record was won twice")?;
-    require(answer(arbiter.read(spare)).await?, won, "a record has not kept its winner")
+    require(answer(bare.claim(spare, SECOND)).await?, won, "a record was won twice")?;
+    require(answer(bare.read(spare)).await?, won, "a record has not kept its winner")?;
+    Ok(time)
 }
 
 async fn claim_deleted(arbiter: &Arc<dyn Arbiter>, spare: NodeId) -> Result<(), Fault> {

@@ -117,11 +117,9 @@ impl Task {
                 }
                 sleep_until(next_check).await;
                 self.check_route(setting).await?;
-                let claim_time = test.time_claims(&arbiter).await?;
-                if has_passed {
-                    test.run_without_races().await?;
-                } else {
-                    test.run(None).await?;
+                let claim_time = test.check_claims(&arbiter).await?;
+                if !has_passed {
+                    test.run_races(None).await?;
                     tracing::info!("the arbiter has passed its test");
                 }
                 self.inputs.claim_time.send_replace(Some(claim_time));
