@@ -14,6 +14,7 @@ use leasehold_node_core::timers::{ARBITER_CALL_WITHIN, CLAIM_WITHIN};
 use leasehold_node_core::votes::current_spare;
 use leasehold_raft::clock::boot_now;
 use leasehold_raft::latency::LOG_SYNC;
+use leasehold_raft::lease::spare_among;
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{Command, SpareChange, State};
 use tokio::sync::watch;
@@ -72,8 +73,11 @@ pub async fn run(
     loop {
         let (newest, arbiter) =
             (state.borrow_and_update().clone(), configured.borrow_and_update().clone());
-        if is_active || arbiter.is_some() || current_spare(&newest).is_some() {
-            is_active = task.poll(&newest, arbiter);
+        let was_active = is_active;
+        is_active = arbiter.is_some() || task.has_spare(&newest) || task.condition.is_some();
+        // The last poll deletes the record of a spare that has left.
+        if is_active || was_active {
+            task.poll(&newest, arbiter);
         }
         drop(newest);
         let now = boot_now();
@@ -110,8 +114,12 @@ impl Task {
         }
     }
 
-    /// Returns whether there is an arbiter, a spare or a condition.
-    fn poll(&mut self, state: &State, configured: Option<ConfiguredArbiter>) -> bool {
+    /// The log may have a spare that is not applied yet.
+    fn has_spare(&self, state: &State) -> bool {
+        current_spare(state).or_else(|| spare_among(&self.raft.members().voter_sets)).is_some()
+    }
+
+    fn poll(&mut self, state: &State, configured: Option<ConfiguredArbiter>) {
         let (raft, node) = (&self.raft, self.raft.node());
         let (voter_sets, liveness) = (raft.members().voter_sets, raft.liveness().borrow().clone());
         let is_ready = |peer: &NodeId| {
@@ -148,7 +156,6 @@ impl Task {
         if !view.can_commit || state.applied >= self.raft.known_committed() {
             self.publish(self.keeper.condition(&view));
         }
-        arbiter.is_some() || view.spare().is_some() || self.condition.is_some()
     }
 
     fn publish(&mut self, condition: Option<Condition>) {
