@@ -15,6 +15,10 @@ use crate::{Host, LabError, Program, Result};
 
 const KEEPALIVED: &str = "/usr/sbin/keepalived";
 
+/// Each pid file's flag and name.
+const PID_FILES: [(&str, &str); 3] =
+    [("--pid", "main.pid"), ("--vrrp_pid", "vrrp.pid"), ("--checkers_pid", "checkers.pid")];
+
 /// The settings of both routers.
 #[derive(Clone, Debug)]
 pub struct Pair {
@@ -51,17 +55,24 @@ impl Pair {
         }
         text
     }
+
+    /// Removes what a router loses with its power: the VIPs, which have no lifetime, and the pid
+    /// files. keepalived refuses to start while they name a process, even a zombie.
+    pub(super) fn switch_off(&self, node: &Node) -> Result<()> {
+        for Router { vip, .. } in &self.routers {
+            node.host.ip(&format!("addr flush to {vip}"))?;
+        }
+        let files = PID_FILES.map(|(_, name)| node.data_dir.join(name));
+        files.iter().filter(|file| file.exists()).try_for_each(|file| {
+            fs::remove_file(file).map_err(LabError::system(format!("removing {}", file.display())))
+        })
+    }
 }
 
 /// Adds the arguments that keepalived's service uses, with config and pid files in `directory`.
 pub(super) fn with_arguments(program: Program, directory: &Path) -> Program {
     let mut program = program.args(["--dont-fork", "--log-console", "--log-detail", "--vrrp"]);
-    for (flag, name) in [
-        ("--use-file", "keepalived.conf"),
-        ("--pid", "main.pid"),
-        ("--vrrp_pid", "vrrp.pid"),
-        ("--checkers_pid", "checkers.pid"),
-    ] {
+    for (flag, name) in [("--use-file", "keepalived.conf")].into_iter().chain(PID_FILES) {
         program = program.arg(flag).arg(directory.join(name));
     }
     program

@@ -41,6 +41,9 @@ impl Cluster {
         self.lan.link_down(host, End::Host)?;
         // Remove the VIPs. Only VIPs have a lifetime, so the addresses that the lab assigned stay.
         host.ip("addr flush dynamic")?;
+        if let Some(pair) = &self.pair {
+            pair.switch_off(&self.nodes[index])?;
+        }
         self.forget_flows(index)?;
         // Removing the fence is safe here: no VIP is bound, no flow is open, and the link is down.
         // An empty host has no fence.

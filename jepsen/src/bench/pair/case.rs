@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use leasehold_lab::cluster::{Cluster, FLOWS_INSTANCE, Fault, Node};
+use leasehold_lab::cluster::{Cluster, FLOWS_INSTANCE, Fault};
 use leasehold_lab::disk::Unsynced;
 use leasehold_lab::{End, Host, Result};
 
-use super::{VIP, ensure};
+use super::ensure;
 use crate::bench::wait_out;
 
 /// Longer than keepalived needs for a takeover.
@@ -130,8 +130,6 @@ fn keep_off(cluster: &mut Cluster, lost: usize, returning: Option<usize>) -> Res
         cluster.switch_off(index)?;
         if let Some(disk) = cluster.nodes()[index].disk() {
             disk.cut(Unsynced::Lost)?;
-        } else {
-            clear_keepalived(&cluster.nodes()[index])?;
         }
     }
     if let Some(index) = returning {
@@ -142,14 +140,6 @@ fn keep_off(cluster: &mut Cluster, lost: usize, returning: Option<usize>) -> Res
     }
     wait_out(LASTS)?;
     Ok(!cluster.is_up(lost) && !reaches(cluster, &cluster.client, lost))
-}
-
-/// Removes what a host with keepalived loses with its power: the VIP, which has no lifetime, and the
-/// pid files. keepalived refuses to start while they name a process, even a zombie.
-fn clear_keepalived(node: &Node) -> Result<()> {
-    node.host.ip(&format!("addr flush to {VIP}/32"))?;
-    let files = ["main.pid", "vrrp.pid"].map(|name| node.data_dir.join(name).display().to_string());
-    node.host.run("rm", &["-f", &files[0], &files[1]]).map(drop)
 }
 
 pub(super) fn reaches(cluster: &Cluster, from: &Host, director: usize) -> bool {
