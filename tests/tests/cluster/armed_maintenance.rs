@@ -169,6 +169,32 @@ fn a_move_keeps_the_votes_and_a_drain_a_stop_and_a_removal_need_no_claim() -> Re
 }
 
 #[test]
+fn a_lone_director_serves_once_the_change_of_its_arbiter_is_undone() -> Result<()> {
+    let mut site = Site::start("")?;
+    site.stop_arbiter()?;
+    site.kill(0)?;
+    site.cluster.eventually_prints(1, &["status"], "the arbiter fails too")?;
+    let file = site.cluster.nodes()[1].host.file(FILE);
+    let original = fs::read_to_string(&file)?;
+    let reload = |text: &str| -> Result<()> {
+        fs::write(&file, text)?;
+        // Without a quorum the reload fails, but it takes the arbiter.
+        let output = site.cluster.cli(1, &["reload"]).unwrap_or_else(|error| error.to_string());
+        assert!(output.contains("arbiter was replaced"), "{output}");
+        Ok(())
+    };
+
+    fs::create_dir(site.folder.join("empty"))?;
+    reload(&original.replace("/records", "/empty"))?;
+    site.cluster.eventually_prints(1, &["status"], "undo any change of [cluster.arbiter]")?;
+    site.start_arbiter()?;
+    assert_eq!(site.count_logged(1, WON)?, 0);
+
+    reload(&original)?;
+    Ok(site.cluster.settled_on(INSTANCE, 1)?)
+}
+
+#[test]
 fn recover_claims_the_spare_vote_once_it_is_confirmed_and_works_without_the_arbiter() -> Result<()>
 {
     let mut site = Site::start("")?;
