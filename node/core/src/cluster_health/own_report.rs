@@ -1,4 +1,5 @@
-//! What a member lists from its own report while it lacks the leader's findings.
+//! What a member lists from its own report while it lacks the leader's findings. It misses the
+//! outages that only other members' reports show, such as a failed client check.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +18,7 @@ pub fn list_own_report(
     report: &Eligibility,
     served: &[Slot<'_>],
 ) -> Vec<ListedCondition> {
-    // Whether a holder refuses clients depends only on its report.
+    // Votes, drain and lag do not decide whether a holder refuses clients.
     let holder = &Director {
         node,
         name,
