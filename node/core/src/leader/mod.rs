@@ -224,8 +224,8 @@ impl Leader {
     pub fn handle_timeout(&mut self, now: BootNanos) {
         self.detect_stall(now);
         self.protocol.inform(|grantor| grantor.handle_timeout(now));
-        if self.has_uncleared_revocation() {
-            self.progress.restart_timers(now);
+        if let Some(index) = self.uncleared_revocation() {
+            self.progress.handle_uncleared(index, now);
         }
         self.progress.handle_timeout(now);
         self.overdue.update(&self.state, &self.holdings, &self.reports.programmed(), now);
@@ -336,7 +336,7 @@ impl Leader {
         self.commands.push_back(LeaderCommand::Log(Notice::Stalled { late }));
         self.protocol.inform(|grantor| grantor.handle_stall(now));
         self.reports.handle_stall(now);
-        self.progress.restart_timers(now);
+        self.progress.handle_stall(now);
         // Each stall postpones expiry: a leader that keeps stalling would never expire a lease.
         if self.stalls >= STALLS_MAX && self.term.is_some() {
             self.stalls = 0;
