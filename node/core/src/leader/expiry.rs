@@ -63,10 +63,10 @@ impl Leader {
         self.over_at((group, lease.epoch), lease.holder?)
     }
 
-    /// The log index of the last revocation of a lease, while the voters still wait it out.
-    pub(super) fn uncleared_revocation(&self) -> Option<u64> {
-        let revoked = self.state.revocations.as_ref()?.last_of_leases();
-        (revoked > self.failures.liveness.cleared).then_some(revoked)
+    /// Whether the voters still wait out the last revocation of a lease.
+    pub(super) fn has_uncleared_revocation(&self) -> bool {
+        let revocations = self.state.revocations.as_ref();
+        revocations.is_some_and(|all| all.last_of_leases() > self.failures.liveness.cleared)
     }
 
     /// Until when the leader waits for reports before it decides anything. A new leader may find

@@ -224,11 +224,13 @@ impl Leader {
     pub fn handle_timeout(&mut self, now: BootNanos) {
         self.detect_stall(now);
         self.protocol.inform(|grantor| grantor.handle_timeout(now));
-        if let Some(index) = self.uncleared_revocation() {
-            self.progress.handle_uncleared(index, now);
+        let members_may_act = !self.has_uncleared_revocation();
+        if !members_may_act {
+            self.progress.pause_timers(now.since(self.step_began), now);
         }
         self.progress.handle_timeout(now);
-        self.overdue.update(&self.state, &self.holdings, &self.reports.programmed(), now);
+        let timer_start = members_may_act.then_some(now);
+        self.overdue.update(&self.state, &self.holdings, &self.reports.programmed(), timer_start);
         self.step_began = now;
         if self.term.is_none() {
             return;

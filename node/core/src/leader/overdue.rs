@@ -21,19 +21,22 @@ impl OverdueHolders {
     /// Records the leases whose holder has not yet acted on a grant, a handover or a retiring
     /// address. `programmed` has each member's last reported log index: the index that the member's
     /// kernel reflects.
+    ///
+    /// `timer_start` is `None` while a revocation is not cleared. No member may act then, so a new
+    /// timer would let one revocation cause the next. Running timers go on.
     pub(super) fn update(
         &mut self,
         state: &State,
         holdings: &Holdings,
         programmed: &BTreeMap<NodeId, u64>,
-        now: BootNanos,
+        timer_start: Option<BootNanos>,
     ) {
         let behind = programmed.iter().flat_map(|(node, index)| holdings.after(*node, *index));
         let asked = holdings.handovers().chain(behind);
         let retiring = state.retiring.iter().map(|item| (item.group, item.epoch));
         let owed: BTreeMap<_, _> = asked
             .chain(retiring)
-            .map(|name| (name, self.0.get(&name).copied().unwrap_or(now)))
+            .filter_map(|lease| Some((lease, self.since(lease).or(timer_start)?)))
             .collect();
         self.0 = owed;
     }
@@ -88,15 +91,15 @@ mod tests {
         let mut state = held();
         let programmed = BTreeMap::from([(NodeId(1), 7)]);
         let mut overdue = OverdueHolders::default();
-        overdue.update(&state, &holdings(&state), &programmed, at(10));
+        overdue.update(&state, &holdings(&state), &programmed, Some(at(10)));
         assert!(kept(&overdue, at(1000)), "nothing is asked of it");
         state.leases.get_mut(&NAME.0).expect("inserted above").handover = Some(NodeId(2));
-        overdue.update(&state, &holdings(&state), &programmed, at(1000));
-        overdue.update(&state, &holdings(&state), &programmed, at(1003));
+        overdue.update(&state, &holdings(&state), &programmed, Some(at(1000)));
+        overdue.update(&state, &holdings(&state), &programmed, Some(at(1003)));
         assert!(kept(&overdue, at(1004)));
         assert!(!kept(&overdue, at(1005)));
         state.leases.get_mut(&NAME.0).expect("inserted above").handover = None;
-        overdue.update(&state, &holdings(&state), &programmed, at(1006));
+        overdue.update(&state, &holdings(&state), &programmed, Some(at(1006)));
         assert!(kept(&overdue, at(1006)));
     }
 
@@ -104,14 +107,19 @@ mod tests {
     fn a_holder_whose_kernel_is_behind_its_grant_is_confirmed_for_a_while_only() {
         let state = held();
         let mut overdue = OverdueHolders::default();
-        overdue.update(&state, &holdings(&state), &BTreeMap::new(), at(10));
+        overdue.update(&state, &holdings(&state), &BTreeMap::new(), Some(at(10)));
         assert!(kept(&overdue, at(1000)), "it was not heard of");
         let behind = BTreeMap::from([(NodeId(1), 6), (NodeId(2), 9)]);
-        overdue.update(&state, &holdings(&state), &behind, at(1000));
-        overdue.update(&state, &holdings(&state), &behind, at(1003));
+        overdue.update(&state, &holdings(&state), &behind, Some(at(1000)));
+        overdue.update(&state, &holdings(&state), &behind, Some(at(1003)));
         assert!(kept(&overdue, at(1004)));
         assert!(!kept(&overdue, at(1005)));
-        overdue.update(&state, &holdings(&state), &BTreeMap::from([(NodeId(1), 7)]), at(1006));
+        overdue.update(
+            &state,
+            &holdings(&state),
+            &BTreeMap::from([(NodeId(1), 7)]),
+            Some(at(1006)),
+        );
         assert!(kept(&overdue, at(1006)));
     }
 }

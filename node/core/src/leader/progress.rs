@@ -20,20 +20,12 @@ use crate::timers::{CAUGHT_UP_WITHIN, PROBATION_TTLS};
 #[derive(Clone, Debug)]
 pub(super) struct Progress {
     ttl: Duration,
-    /// The entries that this node has applied, and that are not due yet.
-    recent: VecDeque<RecentEntry>,
+    /// The applied indices that are not due yet, and the start of the timer of each.
+    recent: VecDeque<(u64, BootNanos)>,
     /// The index that this node had applied one ttl ago. A grant to a member that is further behind
     /// would expire before the member sees it.
     due: u64,
     members: BTreeMap<NodeId, MemberProgress>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct RecentEntry {
-    index: u64,
-    applied_at: BootNanos,
-    /// The entry is due one ttl after this.
-    timer_start: BootNanos,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -66,35 +58,25 @@ impl Progress {
     }
 
     pub(super) fn handle_applied(&mut self, state: &State, now: BootNanos) {
-        self.recent.push_back(RecentEntry {
-            index: state.applied,
-            applied_at: now,
-            timer_start: now,
-        });
+        self.recent.push_back((state.applied, now));
         self.members.retain(|node, _| state.members.contains_key(node));
     }
 
     /// Restarts the timers after this node stalled: the latest entries may not have been sent yet.
     pub(super) fn handle_stall(&mut self, now: BootNanos) {
-        self.recent.iter_mut().for_each(|entry| entry.timer_start = now);
+        self.recent.iter_mut().for_each(|(_, start)| *start = now);
     }
 
-    /// Restarts the timers while the revocation at `index` is not cleared. A member acts only on its
-    /// newest state, so the earlier entries wait too. They get only half the grace period: otherwise
-    /// the revocations of a stuck director's grants could hide its lag for ever.
-    pub(super) fn handle_uncleared(&mut self, index: u64, now: BootNanos) {
-        let longest_wait = self.ttl * GRACE_TTLS / 2;
-        for entry in &mut self.recent {
-            if entry.index >= index || now.since(entry.applied_at) < longest_wait {
-                entry.timer_start = now;
-            }
-        }
+    /// Leaves out time in which an uncleared revocation kept all members from acting. If it restarted
+    /// the timers, the revocations of a stuck director's grants could hide its lag for ever.
+    pub(super) fn pause_timers(&mut self, pause: Duration, now: BootNanos) {
+        self.recent.iter_mut().for_each(|(_, start)| *start = start.after(pause).min(now));
     }
 
     pub(super) fn handle_timeout(&mut self, now: BootNanos) {
-        let is_due = |entry: &mut RecentEntry| now.since(entry.timer_start) >= self.ttl;
-        while let Some(entry) = self.recent.pop_front_if(is_due) {
-            self.due = self.due.max(entry.index);
+        while let Some((index, _)) = self.recent.pop_front_if(|(_, at)| now.since(*at) >= self.ttl)
+        {
+            self.due = self.due.max(index);
         }
     }
 
@@ -139,26 +121,5 @@ impl Progress {
         let mut held = state.leases.values().filter(|lease| lease.holder == Some(node));
         trail.missed |= held.any(|lease| lease.epoch.0 > programmed);
         if trail.time_at(programmed, now) > grace { Lag::Stuck } else { Lag::Behind }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_series_of_revocations_does_not_hide_a_lag_until_a_grant_is_overdue() {
-        let ttl = Duration::from_secs(1);
-        let (mut progress, mut state) = (Progress::new(ttl), State::default());
-        state.applied = 1;
-        let lags = Vec::from_iter((0..GRACE_TTLS).map(|ttls| {
-            let now = BootNanos::default().after(ttl * ttls);
-            state.applied += 1;
-            progress.handle_applied(&state, now);
-            progress.handle_uncleared(state.applied, now);
-            progress.handle_timeout(now);
-            progress.lag_of(NodeId(1), 1, &state, now)
-        }));
-        assert_eq!(lags, [Lag::None, Lag::None, Lag::Behind, Lag::Behind]);
     }
 }

@@ -28,7 +28,7 @@ impl Leader {
                 || self.awaits_reports(self.step_began).is_some()
                 || self.holdings.handovers().next().is_some()
                 // An election would delay the news of its commit, and so its clearance.
-                || self.uncleared_revocation().is_some()
+                || self.has_uncleared_revocation()
                 || state.applied < self.inherited,
         }
     }

@@ -3,6 +3,7 @@
 mod client_checks;
 mod moves;
 mod pause;
+mod revocations;
 mod shares;
 mod site;
 mod timing;
