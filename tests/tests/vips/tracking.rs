@@ -23,8 +23,12 @@ struct Site {
 
 impl Site {
     fn start() -> Result<Self> {
+        Self::start_with(&Plan::new(find_binary()?))
+    }
+
+    fn start_with(plan: &Plan) -> Result<Self> {
         let folder = Folder::writable();
-        let cluster = Cluster::start(&Plan::new(find_binary()?))?;
+        let cluster = Cluster::start(plan)?;
         Ok(Self { cluster, vip: "192.168.1.100".parse().expect("an address"), folder })
     }
 
@@ -279,7 +283,9 @@ fn a_failed_hook_is_a_condition_until_it_succeeds_or_the_lease_ends() -> Result<
 
 #[test]
 fn a_move_is_checked_by_the_next_leader_if_the_leadership_moves_meanwhile() -> Result<()> {
-    let site = Site::start()?;
+    const CHECKING: &str = "checking a request as the leader";
+    let env = &[("RUST_LOG", "warn,leasehold=debug")];
+    let site = Site::start_with(&Plan { profile: "wan", env, ..Plan::new(find_binary()?) })?;
     site.apply(&format!("track_script = {{ chk = {{}} }}\n{}", site.flag_script()))?;
     let cluster = &site.cluster;
     let holder = cluster.settled(INSTANCE)?;
@@ -292,9 +298,10 @@ fn a_move_is_checked_by_the_next_leader_if_the_leadership_moves_meanwhile() -> R
     let name = |director: usize| cluster.nodes()[director].name.as_str();
     let moving =
         cluster.member_cli(leader).run_in_background(&["move", INSTANCE, "--to", name(faulty)]);
+    cluster.daemon(leader)?.wait_for_line(CHECKING, SOON)?;
     cluster.cli(leader, &["member", "demote", name(leader)])?;
     assert_ne!(cluster.wait_for("the next leader", Cluster::leader)?, leader);
-    let refusal = moving.result(SOON).expect("an answer").expect_err("a refusal").to_string();
+    let refusal = moving.result(SOON * 2).expect("an answer").expect_err("a refusal").to_string();
     assert!(refusal.contains("script chk exited with 1"), "{refusal}");
     Ok(())
 }

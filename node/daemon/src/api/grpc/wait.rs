@@ -7,11 +7,15 @@ use leasehold_raft::state::State;
 use tonic::Status;
 
 use super::control::ControlService;
+use super::forwarding::leader::FoundLeader;
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long a call such as `move` or `drain` waits for its change to take effect.
 pub(super) const COMPLETION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// In how many terms a check may begin, if this node loses the leadership and is elected again.
+const TERMS_MAX: usize = 3;
 
 impl ControlService {
     /// Waits until every member has reported to this leader, for at most one ttl after the
@@ -23,19 +27,43 @@ impl ControlService {
         }
     }
 
-    /// Retries `check` for up to two ttls. Just after a start or an election, a check may fail
-    /// merely because the members have not replied yet. The argument of `check` is the time since
-    /// the first attempt.
-    pub(super) async fn retry_check(
+    /// Runs a check that needs the leader's knowledge. Returns `None` once it has passed here, or the
+    /// next leader, to which the call must go, if the leadership moves meanwhile.
+    ///
+    /// A check may fail merely because the members have not replied yet, so it is retried for two ttls.
+    /// Its argument is the time since its first attempt in this term.
+    pub(super) async fn check_as_leader(
+        &self,
+        check: impl Fn(Duration) -> Result<(), Status> + Sync,
+    ) -> FoundLeader {
+        for _ in 0..TERMS_MAX {
+            if let Some(answer) = self.check_within_term(&check).await {
+                return answer.map(|()| None);
+            }
+            if let Some(leader) = self.leader().await? {
+                return Ok(Some(leader));
+            }
+        }
+        Err(Status::aborted("the leader changed meanwhile; try again"))
+    }
+
+    /// Returns `None` if this node's term as leader has ended, since reports and replies end with it.
+    async fn check_within_term(
         &self,
         check: impl Fn(Duration) -> Result<(), Status>,
-    ) -> Result<(), Status> {
+    ) -> Option<Result<(), Status>> {
+        let own_term = || self.raft.leadership().borrow().own_term();
+        let term = own_term()?;
+        tracing::debug!(term, "checking a request as the leader");
         let begun = boot_now();
         loop {
             let elapsed = boot_now().since(begun);
             let answer = check(elapsed);
+            if own_term() != Some(term) {
+                return None;
+            }
             if answer.is_ok() || elapsed >= self.raft.timing().ttl * 2 {
-                return answer;
+                return Some(answer);
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

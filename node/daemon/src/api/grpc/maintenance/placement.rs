@@ -2,7 +2,9 @@
 
 use leasehold_model::{Cause, GroupId, NodeId};
 use leasehold_node_core::placement::{Pin, PinOutcome};
+use leasehold_proto::control::control_client::ControlClient;
 use leasehold_proto::control::{Done, DrainRequest, MoveRequest};
+use leasehold_raft::network::Transport;
 use leasehold_raft::state::{Command, State};
 use tonic::Status;
 
@@ -22,18 +24,15 @@ impl ControlService {
         let MoveRequest { instance, to, author, .. } = &request;
         let message = format!("{instance} is on {to}");
         for _ in 0..PINS_MAX {
-            if let Some(mut leader) = self.leader().await? {
-                let done = reply::change(leader.r#move(request.clone()).await, "status")?;
-                self.wait_for_vote(&message).await?;
-                return Ok(done);
+            if let Some(leader) = self.leader().await? {
+                return self.forward_move(leader, request, &message).await;
             }
             let state = self.state();
             let (group, node) = (movable(&state, instance)?, find_node(&state, to)?);
             self.wait_for_reports().await;
-            match self.retry_check(|_| self.view.can_hold(instance, node)).await {
-                // The reports have gone with the leadership, so the next leader must decide.
-                Err(_) if !self.raft.leadership().borrow().is_leader => continue,
-                checked => checked?,
+            let can_hold = |_| self.view.can_hold(instance, node);
+            if let Some(leader) = self.check_as_leader(can_hold).await? {
+                return self.forward_move(leader, request, &message).await;
             }
             let index = self.propose_for(author, Command::Pin { group, node }).await?.index;
             match self.wait_for_pin(Pin { group, node, index }, &request).await? {
@@ -49,6 +48,17 @@ impl ControlService {
         Err(Status::aborted(format!(
             "another change cancelled the move of {instance} to {to}; `leasehold events` shows it"
         )))
+    }
+
+    async fn forward_move(
+        &self,
+        mut leader: ControlClient<Transport>,
+        request: MoveRequest,
+        message: &str,
+    ) -> Reply<Done> {
+        let done = reply::change(leader.r#move(request).await, "status")?;
+        self.wait_for_vote(message).await?;
+        Ok(done)
     }
 
     async fn wait_for_pin(&self, pin: Pin, request: &MoveRequest) -> Result<PinOutcome, Status> {

@@ -15,7 +15,7 @@ use tonic::Status;
 use super::address;
 use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done, done_if};
-use crate::api::grpc::errors::find_node;
+use crate::api::grpc::errors::{find_node, refuse_if};
 use crate::api::grpc::forwarding::reply;
 use crate::api::grpc::wait::{COMPLETION_TIMEOUT, POLL_INTERVAL};
 
@@ -62,11 +62,19 @@ impl ControlService {
         let state = self.state();
         let node = find_node(&state, &name)?;
         let voted = state.members[&node].votes;
-        if change != Change::Promote && leaves_only_witnesses(&state, node) {
-            return Err(Status::failed_precondition(format!(
-                "{name} is the last director that votes, and a witness can't change the cluster; \
-                 promote another director, or remove the witness first"
-            )));
+        if change != Change::Promote {
+            check_director_remains(&state, node, &name)?;
+        }
+        let may_leave = |asked| {
+            // Another director may lose its vote during the wait.
+            check_director_remains(&self.state(), node, &name)?;
+            self.check_quorum_without(node, asked)
+        };
+        if matches!(change, Change::Demote | Change::Remove)
+            && node != self.raft.node()
+            && let Some(mut leader) = self.check_as_leader(may_leave).await?
+        {
+            return reply::change(leader.change_member(request).await, "status");
         }
         match change {
             Change::Promote => {
@@ -92,12 +100,10 @@ impl ControlService {
                 Ok(done.map(|done| Done { unchanged: false, ..done }))
             }
             Change::Demote => {
-                self.retry_check(|asked| self.check_quorum_without(node, asked)).await?;
                 self.demote(node, author).await?;
                 Ok(done_if(voted, format!("{name} is no longer a voter")))
             }
             Change::Remove => {
-                self.retry_check(|asked| self.check_quorum_without(node, asked)).await?;
                 // A removed member answers no more, so the spare could then leave only by a claim.
                 if votes_with_spare(&self.state(), node) {
                     self.demote(node, author).await?;
@@ -164,14 +170,7 @@ impl ControlService {
             return Ok(());
         }
         self.raft.end_idle();
-        match membership::quorum_error(&self.raft, since, node) {
-            // Only a leader gets replies.
-            Some(_) if !self.raft.leadership().borrow().is_leader => {
-                Err(Status::aborted("the leader changed meanwhile; try again"))
-            }
-            Some(why) => Err(Status::failed_precondition(why)),
-            None => Ok(()),
-        }
+        refuse_if(membership::quorum_error(&self.raft, since, node))
     }
 
     /// Drains `node`, so that other directors take over its leases at once. If `node` were removed
@@ -203,6 +202,15 @@ impl ControlService {
             )
         })
     }
+}
+
+fn check_director_remains(state: &State, node: NodeId, name: &str) -> Result<(), Status> {
+    refuse_if(leaves_only_witnesses(state, node).then(|| {
+        format!(
+            "{name} is the last director that votes, and a witness can't change the cluster; \
+             promote another director, or remove the witness first"
+        )
+    }))
 }
 
 /// Whether the voters without `node` would all be witnesses.
