@@ -182,10 +182,15 @@ fn assert_round_trip(config: &Config) {
     }
     // The import sets `rebalance` where an instance could move between equals. The export can make
     // that possible: it gives all spares priority 1, and lets an instance with an owner preempt.
-    let mut keys = left_out.iter().filter_map(|path| path.last());
-    if keys.any(|key| key == "priority" || key == "preempt") {
-        let rebalance = |name: &String| ["instance", name, "rebalance"].map(String::from).into();
-        left_out.extend(config.instances.keys().map(rebalance).collect::<Vec<Vec<String>>>());
+    let has_spares = left_out.iter().any(|path| path.ends_with(&["priority".to_owned()]));
+    for unit in config.units() {
+        let paths = |key: &'static str| {
+            let names = unit.members.iter().map(|(name, _)| *name);
+            names.map(move |name| Vec::from(["instance", name, key].map(String::from)))
+        };
+        if has_spares || paths("preempt").any(|path| left_out.contains(&path)) {
+            left_out.extend(paths("rebalance"));
+        }
     }
     for path in &left_out {
         expressible::forget(&mut expected, path);
