@@ -58,6 +58,7 @@ impl Pair {
 
     /// Removes what a router loses with its power: the VIPs, which have no lifetime, and the pid
     /// files. keepalived refuses to start while they name a process, even a zombie.
+    #[cfg(feature = "full")]
     pub(super) fn switch_off(&self, node: &Node) -> Result<()> {
         for Router { vip, .. } in &self.routers {
             node.host.ip(&format!("addr flush to {vip}"))?;
