@@ -80,8 +80,9 @@ impl View {
         let (state, no_reports) = (&presence.state, Reports::default());
         // Otherwise the leases that the log gives to this member may have moved.
         let renews = presence.liveness.has_quorum && state.has_start(self.node, self.incarnation);
-        let served = state.units().filter(|(_, group, lease)| {
-            renews && lease.holder == Some(self.node) && presence.is_served(*group, lease)
+        let units = renews.then(|| state.units()).into_iter().flatten();
+        let served = units.filter(|(_, group, lease)| {
+            lease.holder == Some(self.node) && presence.is_served(*group, lease)
         });
         let served = PlacementInput::new(state, &no_reports, |_, _| false).slots_of(served);
         let report = self.eligibility.borrow().clone();
