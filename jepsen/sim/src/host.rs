@@ -250,7 +250,7 @@ impl Host {
 
     /// The latest voter sets in the log.
     pub(crate) fn logged_voters(&self) -> Vec<BTreeSet<NodeId>> {
-        self.raft().map_or_else(|| self.last_voters.clone(), |raft| raft.members().voter_sets)
+        self.raft().map_or_else(|| self.last_voters.clone(), |raft| raft.voter_sets())
     }
 
     pub(crate) fn fork_condition(&self) -> Option<Code> {
@@ -279,7 +279,7 @@ impl Host {
         self.activate_clock();
         Some(json!({
             "cluster": state.cluster, "node": raft.node(), "members": Vec::from_iter(state.members.keys()),
-            "voters": raft.members().voter_sets, "leader": raft.leadership().borrow().leader,
+            "voters": raft.voter_sets(), "leader": raft.leadership().borrow().leader,
             "term": raft.status().term, "last_log": raft.status().last_log, "applied": state.applied,
             "has_quorum": raft.liveness().borrow().has_quorum, "is_removed": self.is_removed(),
             "forked_peers": *raft.histories().forked().borrow(), "forks": state.known_forks(),

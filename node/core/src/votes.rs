@@ -108,6 +108,12 @@ pub fn current_spare(state: &State) -> Option<NodeId> {
     spare_among(&state.voters).or(state.offered_spare().map(|spare| spare.id))
 }
 
+/// The [current spare](current_spare), unless the log's `voter_sets` have a spare that is not applied yet.
+#[must_use]
+pub fn latest_spare(state: &State, voter_sets: &[BTreeSet<NodeId>]) -> Option<NodeId> {
+    spare_among(voter_sets).or_else(|| current_spare(state))
+}
+
 /// Whether `node` votes beside the [current spare](current_spare), so that its loss needs the arbiter.
 #[must_use]
 pub fn votes_with_spare(state: &State, node: NodeId) -> bool {

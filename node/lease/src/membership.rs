@@ -165,7 +165,7 @@ pub(crate) async fn give_up_vote(raft: &RaftNode, incarnation: u64) {
         let is_free = || {
             let (state, failed) =
                 (states.borrow().clone(), raft.liveness().borrow().failed_members());
-            may_exit(&state, &raft.members().voter_sets, &failed, node)
+            may_exit(&state, &raft.voter_sets(), &failed, node)
         };
         while !is_free() {
             tokio::time::sleep(EXIT_POLL_INTERVAL).await;

@@ -11,10 +11,9 @@ use leasehold_node_core::spare_vote::{
     self, Action, ArbiterChooser, ArbiterStatus, Choice, Record, SpareKeeper, View, can_serve,
 };
 use leasehold_node_core::timers::{ARBITER_CALL_WITHIN, CLAIM_WITHIN};
-use leasehold_node_core::votes::current_spare;
+use leasehold_node_core::votes::latest_spare;
 use leasehold_raft::clock::boot_now;
 use leasehold_raft::latency::LOG_SYNC;
-use leasehold_raft::lease::spare_among;
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{Command, SpareChange, State};
 use tokio::sync::watch;
@@ -74,7 +73,9 @@ pub async fn run(
         let (newest, arbiter) =
             (state.borrow_and_update().clone(), configured.borrow_and_update().clone());
         let was_active = is_active;
-        is_active = arbiter.is_some() || task.has_spare(&newest) || task.condition.is_some();
+        is_active = arbiter.is_some()
+            || task.condition.is_some()
+            || latest_spare(&newest, &task.raft.voter_sets()).is_some();
         // The last poll deletes the record of a spare that has left.
         if is_active || was_active {
             task.poll(&newest, arbiter);
@@ -114,14 +115,9 @@ impl Task {
         }
     }
 
-    /// The log may have a spare that is not applied yet.
-    fn has_spare(&self, state: &State) -> bool {
-        current_spare(state).or_else(|| spare_among(&self.raft.members().voter_sets)).is_some()
-    }
-
     fn poll(&mut self, state: &State, configured: Option<ConfiguredArbiter>) {
         let (raft, node) = (&self.raft, self.raft.node());
-        let (voter_sets, liveness) = (raft.members().voter_sets, raft.liveness().borrow().clone());
+        let (voter_sets, liveness) = (raft.voter_sets(), raft.liveness().borrow().clone());
         let is_ready = |peer: &NodeId| {
             *peer == node
                 || (!liveness.failed.contains_key(peer) && is_ready_to_vote(raft, state, *peer))

@@ -68,6 +68,13 @@ impl RaftNode {
         Members { voters, learners, voter_sets: voter_sets(membership) }
     }
 
+    /// [`Members::voter_sets`], without a copy of each member's address.
+    #[must_use]
+    pub fn voter_sets(&self) -> Vec<BTreeSet<NodeId>> {
+        let metrics = self.engine().raft.server_metrics();
+        voter_sets(metrics.borrow_watched().membership_config.membership())
+    }
+
     /// Adds a learner, which receives the log but does not vote. The node need not be running yet.
     pub async fn add_learner(&self, node: NodeId, peer: Peer) -> Result<(), MembershipError> {
         let engine = self.engine();
@@ -137,7 +144,7 @@ impl RaftNode {
     #[must_use]
     pub fn voters_are_settled(&self) -> bool {
         let state = self.inner.state.borrow().clone();
-        state.voters == self.members().voter_sets
+        state.voters == self.voter_sets()
             && state.rules_are_settled(self.liveness().borrow().cleared)
     }
 
@@ -175,7 +182,7 @@ impl RaftNode {
 
     /// openraft ends its own joint sets at once, which is too early for the leases of an armed pair.
     fn has_no_spare(&self) -> Result<(), MembershipError> {
-        match spare_among(&self.members().voter_sets) {
+        match spare_among(&self.voter_sets()) {
             Some(_) => Err(MembershipError::Refused("the spare vote must leave first".to_owned())),
             None => Ok(()),
         }

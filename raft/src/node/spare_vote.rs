@@ -33,7 +33,7 @@ impl RaftNode {
     #[must_use]
     pub fn uses_spare_vote(&self) -> bool {
         let (won, host) = (*self.inner.spare_vote.won.borrow(), self.node());
-        won.is_some_and(|spare| StandIn { spare, host }.is_in_use(&self.members().voter_sets))
+        won.is_some_and(|spare| StandIn { spare, host }.is_in_use(&self.voter_sets()))
     }
 
     /// Whether this node leads or gets heartbeats, and no entry has waited too long for the peers.

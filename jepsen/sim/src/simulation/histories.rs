@@ -222,7 +222,7 @@ impl Simulation {
             !self.are_forked(host.index, other.index)
                 && other.applied.applied > host.applied.applied
         };
-        raft.members().voter_sets.iter().all(elects) && !self.hosts.iter().any(is_newer)
+        raft.voter_sets().iter().all(elects) && !self.hosts.iter().any(is_newer)
     }
 
     /// Heals all faults, and returns whether any side then serves.

@@ -184,7 +184,7 @@ impl Simulation {
         let others = self.up_to_date(&leader);
         let has_majority = |voters: &BTreeSet<NodeId>| (voters & &others).len() > voters.len() / 2;
         others.contains(&leader.node())
-            && leader.members().voter_sets.iter().all(has_majority)
+            && leader.voter_sets().iter().all(has_majority)
             && (loss.is_wipe || others.len() == self.hosts.len() - 1)
     }
 

@@ -9,6 +9,7 @@ use leasehold_raft_core::state::State;
 
 use super::UNOPENED;
 use crate::placement::interfaces;
+use crate::votes::latest_spare;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ArbiterStatus {
@@ -46,7 +47,7 @@ impl View<'_> {
     /// The spare that votes, or else the spare on offer.
     #[must_use]
     pub fn spare(&self) -> Option<NodeId> {
-        self.voting_spare().or(self.state.offered_spare().map(|spare| spare.id))
+        latest_spare(self.state, self.voter_sets)
     }
 
     /// The record that this director reads: that of the current spare, or else of the last.

@@ -90,7 +90,7 @@ async fn a_change_that_was_interrupted_can_be_finished() {
     let swap = openraft::ChangeMembers::ReplaceAllVoters([1, 2, 4].into());
     let swapping = tokio::spawn(async move { raft.change_membership(swap, true).await });
     within(async {
-        while cluster.raft(1).members().voter_sets.len() < 2 {
+        while cluster.raft(1).voter_sets().len() < 2 {
             tokio::task::yield_now().await;
         }
     })
@@ -102,7 +102,7 @@ async fn a_change_that_was_interrupted_can_be_finished() {
     within(async {
         loop {
             let leader = cluster.raft(cluster.led_by_another(0).await.0);
-            assert_eq!(leader.members().voter_sets.len(), 2, "nobody went on");
+            assert_eq!(leader.voter_sets().len(), 2, "nobody went on");
             if leader.finish_membership_change().await.is_ok() {
                 let members = leader.members();
                 assert_eq!(members.voter_sets, [[1, 2, 4].map(NodeId).into()]);

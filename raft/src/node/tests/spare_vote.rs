@@ -15,7 +15,7 @@ fn armed() -> BTreeSet<NodeId> {
 }
 
 async fn set_voters(raft: &RaftNode, to: &[BTreeSet<NodeId>]) {
-    within(raft.replace_voters(&raft.members().voter_sets, to)).await.unwrap();
+    within(raft.replace_voters(&raft.voter_sets(), to)).await.unwrap();
     drop(within(raft.state().wait_for(|state| state.voters == to)).await.unwrap());
 }
 

@@ -153,7 +153,7 @@ impl Task {
             addresses.map(|address| (member.name.clone(), address.clone()))
         });
         let membership = Membership {
-            usage: Usage::of(&state, &raft.members().voter_sets, raft.node(), *incarnation),
+            usage: Usage::of(&state, &raft.voter_sets(), raft.node(), *incarnation),
             has_started: state.has_start(raft.node(), *incarnation),
             directors: directors.collect(),
         };
