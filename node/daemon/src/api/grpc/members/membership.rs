@@ -103,32 +103,29 @@ impl ControlService {
                 self.demote(node, author).await?;
                 Ok(done_if(voted, format!("{name} is no longer a voter")))
             }
-            Change::Remove => {
-                // A removed member answers no more, so the spare could then leave only by a claim.
-                if votes_with_spare(&self.state(), node) {
-                    self.demote(node, author).await?;
-                }
-                let drained = self.drain_before_removal(node, author).await?;
-                self.propose_for(author, Command::Remove { node }).await.map_err(|status| {
-                    let why = status.message();
-                    let kept =
-                        format!("{name} remains drained until you run `leasehold undrain {name}`");
-                    if drained {
-                        Status::new(status.code(), format!("{why}; {kept}"))
-                    } else {
-                        status
-                    }
-                })?;
-                self.wait_for_voter_set(node, false).await?;
-                Ok(done(format!(
-                    "{name} was removed from the cluster; delete its data directory, which \
-                     contains cluster keys"
-                )))
-            }
+            Change::Remove => self.remove(node, &name, author).await,
             Change::Address | Change::Unspecified => {
                 Err(Status::invalid_argument(address::UNSPECIFIED))
             }
         }
+    }
+
+    async fn remove(&self, node: NodeId, name: &str, author: &str) -> Reply<Done> {
+        // A removed member answers no more, so the spare could then leave only by a claim.
+        if votes_with_spare(&self.state(), node) {
+            self.demote(node, author).await?;
+        }
+        let drained = self.drain_before_removal(node, author).await?;
+        self.propose_for(author, Command::Remove { node }).await.map_err(|status| {
+            let why = status.message();
+            let kept = format!("{name} remains drained until you run `leasehold undrain {name}`");
+            if drained { Status::new(status.code(), format!("{why}; {kept}")) } else { status }
+        })?;
+        self.wait_for_voter_set(node, false).await?;
+        Ok(done(format!(
+            "{name} was removed from the cluster; delete its data directory, which contains \
+             cluster keys"
+        )))
     }
 
     /// Takes the vote of `node`, and waits until it has left the voters. A spare leaves with it.
