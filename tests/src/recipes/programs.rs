@@ -12,17 +12,19 @@ impl Recipe {
         (0..directors).map(|director| program.start(self.host(director))).collect()
     }
 
-    /// The proxies, and the web server behind them.
+    /// The proxies, and the web server behind them. Waits until both proxies listen, because the VIP
+    /// would leave a director whose proxy is slower to start.
     pub fn haproxy(&self) -> Result<(Vec<Process>, Nginx)> {
         let web = Nginx::start(self.host(2))?;
         let file = self.write("haproxy.cfg", &examples("recipes/haproxy.md", "text")[0]);
-        Ok((
-            self.start_on(
-                2,
-                &Program::new("haproxy", "haproxy").args(["-n", "100", "-f"]).arg(file),
-            )?,
-            web,
-        ))
+        let program = Program::new("haproxy", "haproxy").args(["-n", "100", "-f"]).arg(file);
+        let proxies = self.start_on(2, &program)?;
+        for proxy in &proxies {
+            self.cluster.wait_for("HAProxy to listen", |_| {
+                proxy.host().run("curl", &["-sSf", "http://127.0.0.1:8404/ready"]).ok()
+            })?;
+        }
+        Ok((proxies, web))
     }
 
     pub fn dnsmasq(&self) -> Result<Vec<Process>> {
