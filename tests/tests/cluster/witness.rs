@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::{Result, find_binary};
 use leasehold_tests::INSTANCE;
+use serde_json::Value;
 
 use super::large_changes::document;
 
@@ -86,4 +87,22 @@ fn on_a_witness_an_operator_can_only_look_and_leave() -> Result<()> {
     let why = cluster.cli(0, &["member", "demote", "ds1"]).unwrap_err().to_string();
     assert!(why.contains("the last director that votes"), "{why}");
     cluster.cli(WITNESS, &["leave"]).map(drop)
+}
+
+#[test]
+fn a_demotion_during_a_removal_leaves_a_director_that_votes() -> Result<()> {
+    let cluster = start()?;
+    // No director can take the VIP from ds2, so its removal waits for the drain in vain.
+    cluster.cli(0, &["drain", "ds1"])?;
+    cluster.apply("toml", &instance(INSTANCE, 88, &[VIP]))?;
+    assert_eq!(cluster.wait_for_holder(INSTANCE)?, 1);
+    let removal = cluster.member_cli(0).run_in_background(&["member", "remove", "ds2"]);
+    cluster.wait_for("ds2 to be drained or removed", |this| {
+        let is_undrained = |node: &Value| node["name"] == "ds2" && node["drained"] == false;
+        (!this.status(0)?["nodes"].as_array()?.iter().any(is_undrained)).then_some(())
+    })?;
+    let demotion = cluster.cli(0, &["member", "demote", "ds1"]);
+    let removal = removal.result(SOON).expect("the removal ends");
+    assert_ne!(removal.is_ok(), demotion.is_ok(), "{removal:?}, {demotion:?}");
+    Ok(())
 }

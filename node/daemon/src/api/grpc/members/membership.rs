@@ -116,7 +116,12 @@ impl ControlService {
             self.demote(node, author).await?;
         }
         let drained = self.drain_before_removal(node, author).await?;
-        self.propose_for(author, Command::Remove { node }).await.map_err(|status| {
+        let removal = async {
+            // Another director may have lost its vote during the drain.
+            check_director_remains(&self.state(), node, name)?;
+            self.propose_for(author, Command::Remove { node }).await
+        };
+        removal.await.map_err(|status| {
             let why = status.message();
             let kept = format!("{name} remains drained until you run `leasehold undrain {name}`");
             if drained { Status::new(status.code(), format!("{why}; {kept}")) } else { status }
