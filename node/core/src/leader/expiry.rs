@@ -65,8 +65,7 @@ impl Leader {
 
     /// Whether the voters still wait out the last revocation of a lease.
     pub(super) fn has_uncleared_revocation(&self) -> bool {
-        let revocations = self.state.revocations.as_ref();
-        revocations.is_some_and(|all| all.last_of_leases() > self.failures.liveness.cleared)
+        self.state.revokes_lease_after(self.failures.liveness.cleared)
     }
 
     /// Until when the leader waits for reports before it decides anything. A new leader may find

@@ -224,13 +224,7 @@ impl Leader {
     pub fn handle_timeout(&mut self, now: BootNanos) {
         self.detect_stall(now);
         self.protocol.inform(|grantor| grantor.handle_timeout(now));
-        let members_may_act = !self.has_uncleared_revocation();
-        if !members_may_act {
-            self.progress.pause_timers(now.since(self.step_began), now);
-        }
-        self.progress.handle_timeout(now);
-        let timer_start = members_may_act.then_some(now);
-        self.overdue.update(&self.state, &self.holdings, &self.reports.programmed(), timer_start);
+        self.run_progress_timers(now);
         self.step_began = now;
         if self.term.is_none() {
             return;
@@ -291,6 +285,23 @@ impl Leader {
             && self.reports.all_keep_up();
         let idle = if is_idle { self.state.idle_interval() } else { Duration::ZERO };
         self.timing.renew_interval.max(idle)
+    }
+
+    /// Runs the timers within which the members must act on the log.
+    fn run_progress_timers(&mut self, now: BootNanos) {
+        let members_may_act = !self.has_uncleared_revocation();
+        if !members_may_act {
+            self.progress.pause_timers(now.since(self.step_began), now);
+        }
+        self.progress.handle_timeout(now);
+        let timer_start = members_may_act.then_some(now);
+        self.overdue.update(&self.state, &self.holdings, &self.reports.programmed(), timer_start);
+        if self.can_detect_unreachable(now) {
+            let grace = self.timing.ttl * GRACE_TTLS;
+            for (holder, epoch) in self.overdue.revocable(&self.state, grace, now) {
+                self.progress.handle_overdue_grant(holder, epoch);
+            }
+        }
     }
 
     fn update_lags(&mut self, now: BootNanos) {

@@ -46,6 +46,20 @@ impl OverdueHolders {
         self.0.get(&lease).copied()
     }
 
+    /// The holder and epoch of each lease whose holder has failed to act on the log for `limit`.
+    pub(super) fn revocable(
+        &self,
+        state: &State,
+        limit: Duration,
+        now: BootNanos,
+    ) -> impl Iterator<Item = (NodeId, Epoch)> {
+        let overdue = self.0.iter().filter(move |(_, since)| now.since(**since) >= limit);
+        overdue.filter_map(|((group, epoch), _)| {
+            let lease = state.leases.get(group).filter(|lease| lease.epoch == *epoch)?;
+            Some((lease.holder?, *epoch))
+        })
+    }
+
     /// False if the lease's holder has failed to act on the log for longer than `limit`.
     pub(super) fn may_renew(
         &self,

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, NodeId};
+use leasehold_model::{BootNanos, Epoch, NodeId};
 use leasehold_raft_core::state::State;
 
 use super::GRACE_TTLS;
@@ -22,8 +22,8 @@ pub(super) struct Progress {
     ttl: Duration,
     /// The applied indices that are not due yet, and the start of the timer of each.
     recent: VecDeque<(u64, BootNanos)>,
-    /// The index that this node had applied one ttl ago. A grant to a member that is further behind
-    /// would expire before the member sees it.
+    /// The index that this node had applied one ttl ago, not counting pauses. A grant to a member
+    /// that is further behind would expire before the member sees it.
     due: u64,
     members: BTreeMap<NodeId, MemberProgress>,
 }
@@ -34,6 +34,8 @@ struct MemberProgress {
     behind: Option<(u64, BootNanos)>,
     /// The member has missed a grant since it fell behind.
     missed: bool,
+    /// The index of the last grant that the member did not act on in time.
+    overdue_grant: u64,
     /// The length and the end time of the member's last probation.
     probation: (Duration, BootNanos),
 }
@@ -80,6 +82,13 @@ impl Progress {
         }
     }
 
+    /// Makes a grant due at its holder, even if the timers are paused. Otherwise a holder that loses
+    /// the grant for not acting on it would show no lag, and would get the next grant too.
+    pub(super) fn handle_overdue_grant(&mut self, holder: NodeId, epoch: Epoch) {
+        let member = self.members.entry(holder).or_default();
+        member.overdue_grant = member.overdue_grant.max(epoch.0);
+    }
+
     /// Whether a member could still fall behind without another entry.
     pub(super) fn has_recent_entries(&self) -> bool {
         !self.recent.is_empty()
@@ -106,7 +115,7 @@ impl Progress {
             let is_stuck = trail.time_at(0, now) > grace.max(CAUGHT_UP_WITHIN);
             return if is_stuck { Lag::Stuck } else { Lag::Starting };
         }
-        if programmed >= self.due {
+        if programmed >= self.due.max(trail.overdue_grant) {
             trail.behind = None;
             if std::mem::take(&mut trail.missed) {
                 let (last, ended) = trail.probation;

@@ -104,6 +104,6 @@ impl Renewer {
     /// was revoked may still be answering for them.
     #[must_use]
     pub fn may_act_on(&self, state: &State) -> bool {
-        state.revocations.as_ref().is_none_or(|all| all.last_of_leases() <= self.cleared)
+        !state.revokes_lease_after(self.cleared)
     }
 }

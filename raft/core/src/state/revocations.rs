@@ -27,8 +27,7 @@ impl Revocations {
     }
 
     /// The last revocation of any node's lease.
-    #[must_use]
-    pub fn last_of_leases(&self) -> u64 {
+    fn last_of_leases(&self) -> u64 {
         self.of_leases.values().copied().max().unwrap_or(0)
     }
 
@@ -43,6 +42,12 @@ impl State {
     #[must_use]
     pub fn renews_with_voters(&self) -> bool {
         self.revocations.is_some()
+    }
+
+    /// Whether an entry after `index` has revoked a lease.
+    #[must_use]
+    pub fn revokes_lease_after(&self, index: u64) -> bool {
+        self.revocations.as_ref().is_some_and(|all| all.last_of_leases() > index)
     }
 
     /// The next entry by which the founder of a new cluster sets today's defaults, before its own start.

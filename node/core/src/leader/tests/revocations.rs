@@ -71,3 +71,16 @@ fn a_stuck_director_loses_its_grants_however_far_apart_they_are() {
         assert_eq!((held, leader.has_uncleared_revocation()), (GROUPS, false), "{ticks} ticks");
     }
 }
+
+#[test]
+fn a_stuck_director_gets_no_second_grant_during_the_revocations_of_others() {
+    let mut waiting = WaitingSite::new(Some(DS1));
+    waiting.revoke_each(DS1, 0);
+    waiting.run(TTL + 3);
+    assert!(!waiting.site.leader.has_uncleared_revocation());
+    assert!(!waiting.site.state.held_by(DS1).is_empty());
+    for holder in [DS2, DS3] {
+        waiting.revoke_each(holder, TTL - 2);
+    }
+    assert!(waiting.site.state.held_by(DS1).is_empty());
+}
