@@ -103,6 +103,7 @@ fn a_demotion_during_a_removal_leaves_a_director_that_votes() -> Result<()> {
     })?;
     let demotion = cluster.cli(0, &["member", "demote", "ds1"]);
     let removal = removal.result(SOON).expect("the removal ends");
-    assert_ne!(removal.is_ok(), demotion.is_ok(), "{removal:?}, {demotion:?}");
+    let why = removal.and(demotion).unwrap_err().to_string();
+    assert!(why.contains("the last director that votes"), "{why}");
     Ok(())
 }
