@@ -1,7 +1,6 @@
 //! Fuzzes the VRRP decoder: nothing panics, every drop reason is reached, and the corpus is
 //! replayed.
 
-#[path = "vrrp/fuzzing.rs"]
 mod fuzzing;
 
 use std::collections::BTreeSet;

@@ -96,7 +96,7 @@ proptest! {
     }
 }
 
-const SAMPLE: &str = include_str!("../../tests/data/toml/07-virtual-servers/input.toml");
+const SAMPLE: &str = include_str!("../../../tests/data/toml/07-virtual-servers/input.toml");
 
 proptest! {
     /// If a mutated file is still accepted, it has the same meaning after being written and read
