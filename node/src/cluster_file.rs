@@ -12,7 +12,7 @@ use leasehold_daemon::member::cluster_file::{ClusterFile, read_text};
 use leasehold_daemon::support::out;
 use leasehold_node_config::cluster_file::{self, ClusterSection};
 use leasehold_node_config::document;
-use leasehold_node_core::cluster_file::Settings;
+use leasehold_node_core::changes::cluster_file::Settings;
 use leasehold_proto::control::{CompareClusterFileRequest, ExportResponse, ReloadRequest};
 
 use super::args::{Apply, Reload};

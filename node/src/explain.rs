@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use anyhow::ensure;
 use leasehold_daemon::support::out;
-use leasehold_node_core::status::{Instance, Status};
+use leasehold_node_core::observability::status::{Instance, Status};
 use leasehold_proto::control::{ExplainRequest, ExplainResponse};
 use tonic::Code;
 

@@ -6,8 +6,8 @@ use anyhow::Context;
 use leasehold_daemon::support::out;
 use leasehold_daemon::support::status::decode;
 use leasehold_model::Severity;
-use leasehold_node_core::cluster_health::{ClusterHealth, HealthVerdict};
-use leasehold_node_core::status::Status;
+use leasehold_node_core::observability::cluster_health::{ClusterHealth, HealthVerdict};
+use leasehold_node_core::observability::status::Status;
 
 use super::args::Output;
 use super::client::Target;

@@ -7,7 +7,7 @@ use anyhow::ensure;
 use leasehold_daemon::api::grpc::refusal;
 use leasehold_daemon::support::out;
 use leasehold_model::Config;
-use leasehold_node_core::plan::{Move, Plan, Subject, What};
+use leasehold_node_core::changes::plan::{Move, Plan, Subject, What};
 use leasehold_proto::control::{ApplyRequest, ApplyResponse, PreflightResult};
 
 use super::client::Target;

@@ -8,8 +8,10 @@ use leasehold_daemon::member::cluster_file::ClusterFile;
 use leasehold_daemon::support::out;
 use leasehold_model::Role;
 use leasehold_node_config::keepalived;
-use leasehold_node_core::migration::{Phase, RehearsedGroup, Report};
-use leasehold_node_core::timers::{SWITCH_BY_HAND_WITHIN, SWITCH_WITHIN, SYSTEMCTL_WITHIN};
+use leasehold_node_core::changes::migration::{Phase, RehearsedGroup, Report};
+use leasehold_node_core::placement::timers::{
+    SWITCH_BY_HAND_WITHIN, SWITCH_WITHIN, SYSTEMCTL_WITHIN,
+};
 use leasehold_proto::control::migrate_request::Action;
 use leasehold_proto::control::{ApplyRequest, MigrateRequest};
 use leasehold_raft::state::NO_REHEARSAL;

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{bail, ensure};
 use leasehold_daemon::support::out;
-use leasehold_node_core::ok_to_stop::Objection;
-use leasehold_node_core::status::Status;
+use leasehold_node_core::observability::status::Status;
+use leasehold_node_core::quorum::ok_to_stop::Objection;
 use serde_json::json;
 
 use super::args::OkToStop;

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use leasehold_daemon::support::utc::utc;
 use leasehold_model::Code;
-use leasehold_node_core::events::{describe_outage, time_of_day};
-use leasehold_node_core::status::{
+use leasehold_node_core::observability::events::{describe_outage, time_of_day};
+use leasehold_node_core::observability::status::{
     Check, Cluster, Instance, Member, Priority, RealServer, Status, VirtualServer,
 };
 use leasehold_raft::clock::unix_ms;

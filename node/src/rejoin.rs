@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use leasehold_daemon::support::out;
 use leasehold_node_config::document::to_toml;
-use leasehold_node_core::status::Status;
+use leasehold_node_core::observability::status::Status;
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::identity::{Identity, Settings};
 use leasehold_raft::state::State;

@@ -6,7 +6,7 @@ use anyhow::ensure;
 use leasehold_daemon::support::out;
 use leasehold_daemon::support::status::decode;
 use leasehold_daemon::support::utc::utc;
-use leasehold_node_core::status::Status;
+use leasehold_node_core::observability::status::Status;
 use leasehold_proto::control::StatusRequest;
 use leasehold_raft::clock::unix_ms;
 use serde_json::Value;
@@ -143,8 +143,8 @@ pub(super) fn align<const N: usize>(rows: &[[String; N]]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_node_core::cluster_health::ClusterHealth;
-    use leasehold_node_core::status::Timing;
+    use leasehold_node_core::observability::cluster_health::ClusterHealth;
+    use leasehold_node_core::observability::status::Timing;
 
     use super::*;
 

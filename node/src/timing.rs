@@ -3,9 +3,9 @@
 use anyhow::Context;
 use leasehold_daemon::support::out;
 use leasehold_daemon::support::status::decode;
-use leasehold_node_core::cluster_file::TimingSetting;
-use leasehold_node_core::status;
-use leasehold_node_core::timing_measurement::{MemberMeasurement, TimingMeasurement};
+use leasehold_node_core::changes::cluster_file::TimingSetting;
+use leasehold_node_core::changes::timing_measurement::{MemberMeasurement, TimingMeasurement};
+use leasehold_node_core::observability::status;
 use leasehold_proto::control::{SetTimingRequest, SurveyRequest};
 
 use super::args::Timing;

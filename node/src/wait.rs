@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use leasehold_daemon::support::out;
 use leasehold_model::{Code, Severity};
-use leasehold_node_core::cluster_health::ListedCondition;
-use leasehold_node_core::status::Member;
+use leasehold_node_core::observability::cluster_health::ListedCondition;
+use leasehold_node_core::observability::status::Member;
 
 use super::args::Output;
 use super::client::Target;

@@ -101,8 +101,8 @@ const ASK_PROTOCOL: [&str; 12] = [
     "raft/core/src/state/",
     "raft/src/node/settings.rs",
     "raft/src/store/machine.rs",
-    "node/core/src/events/recorder.rs",
-    "node/core/src/forks/mod.rs",
+    "node/core/src/observability/events/recorder.rs",
+    "node/core/src/quorum/forks/mod.rs",
     "node/lease/src/membership.rs",
     "node/daemon/src/api/grpc/status/",
     "node/daemon/src/member/introduction.rs",
@@ -434,14 +434,14 @@ mod self_tests {
     fn a_second_loop_around_the_inner_machines_is_found() {
         let text = "//! A loop.\nuse leasehold_raft::lease::HolderCommand;\n";
         assert_eq!(source_faults("jepsen/sim/src/holding.rs", text).len(), 1);
-        assert_eq!(source_faults("node/core/src/member/mod.rs", text).len(), 0);
+        assert_eq!(source_faults("node/core/src/lease/member/mod.rs", text).len(), 0);
     }
 
     #[test]
     fn a_case_for_the_old_protocol_is_found_outside_its_modules() {
         let text = "//! x\nif state.renews_with_voters() {}\n";
-        assert_eq!(source_faults("node/core/src/member/mod.rs", text).len(), 1);
-        assert_eq!(source_faults("node/core/src/member/via_leader.rs", text).len(), 0);
+        assert_eq!(source_faults("node/core/src/lease/member/mod.rs", text).len(), 1);
+        assert_eq!(source_faults("node/core/src/lease/member/via_leader.rs", text).len(), 0);
     }
 
     #[test]

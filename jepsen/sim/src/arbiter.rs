@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_model::NodeId;
-use leasehold_node_core::spare_vote::Record;
+use leasehold_node_core::quorum::spare_vote::Record;
 use leasehold_node_lease::spare_vote::{Arbiter, Call};
 use leasehold_random::Random;
 use serde_json::json;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_model::{AttachmentStatus, Condition};
-use leasehold_node_core::serving::attachment::{Call, Fault, Location, Outcome};
+use leasehold_node_core::host::serving::attachment::{Call, Fault, Location, Outcome};
 use leasehold_random::Random;
 use serde_json::json;
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, Epoch, GroupId};
-use leasehold_node_core::member::CLOSED;
+use leasehold_node_core::lease::member::CLOSED;
 use serde_json::{Value, json};
 
 use crate::arbiter::Store;

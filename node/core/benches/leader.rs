@@ -6,7 +6,7 @@
 #![expect(clippy::print_stdout, reason = "the figures are the output")]
 #![expect(clippy::disallowed_methods, clippy::disallowed_types, reason = "it takes the time")]
 
-#[path = "../src/leader/tests/site.rs"]
+#[path = "../src/lease/leader/tests/site.rs"]
 mod site;
 
 #[expect(dead_code, reason = "the unit tests use more of the fixtures")]
@@ -16,7 +16,7 @@ mod fixtures;
 use std::time::Instant;
 
 use leasehold_model::GroupId;
-use leasehold_node_core::leader::{
+use leasehold_node_core::lease::leader::{
     Contact, Leader, LeaderCommand, Leases, MemberReport, Reply, Settled,
 };
 use leasehold_raft_core::state::Command;

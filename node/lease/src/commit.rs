@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_model::{Backoff, NodeId};
-use leasehold_node_core::leader::{Reply, Settled};
+use leasehold_node_core::lease::leader::{Reply, Settled};
 use leasehold_raft::node::{ProposeError, Proposed, RaftNode};
 use leasehold_raft::state::{Command, Outcome, State};
 use tokio::time::Instant;

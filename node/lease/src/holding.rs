@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use leasehold_model::{BootNanos, Cause, Eligibility, GroupId, NodeId};
-use leasehold_node_core::leader::{Leases, MemberReport};
-use leasehold_node_core::member::{KernelCommand, Member, MemberCommand};
-use leasehold_node_core::renewals::Liveness;
+use leasehold_node_core::lease::leader::{Leases, MemberReport};
+use leasehold_node_core::lease::member::{KernelCommand, Member, MemberCommand};
+use leasehold_node_core::lease::renewals::Liveness;
 use leasehold_raft::clock::boot_now;
 use leasehold_raft::node::Leadership;
 use leasehold_raft::state::State;

@@ -2,16 +2,16 @@
 //! and then a voter once it has caught up. A removed member is dropped from Raft.
 //!
 //! Whichever node is the leader does this work, so the next leader resumes an interrupted change.
-//! [`membership`](leasehold_node_core::membership) decides which step is safe to take.
+//! [`membership`](leasehold_node_core::quorum::membership) decides which step is safe to take.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, NodeId};
-use leasehold_node_core::membership::{MembershipView, Step, Steps, Wait};
-use leasehold_node_core::spare_vote::{VoterStep, next_voter_step};
-use leasehold_node_core::timers::{EXIT_POLL_INTERVAL, GIVE_UP_VOTE_WITHIN};
-use leasehold_node_core::votes::{counted_on, may_exit, wanted_voters};
+use leasehold_node_core::placement::timers::{EXIT_POLL_INTERVAL, GIVE_UP_VOTE_WITHIN};
+use leasehold_node_core::quorum::membership::{MembershipView, Step, Steps, Wait};
+use leasehold_node_core::quorum::spare_vote::{VoterStep, next_voter_step};
+use leasehold_node_core::quorum::votes::{counted_on, may_exit, wanted_voters};
 use leasehold_raft::Peer;
 use leasehold_raft::clock::boot_now;
 use leasehold_raft::leadership::Reason;

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, NodeId};
-use leasehold_node_core::leader::Leases;
-use leasehold_node_core::outages::{
+use leasehold_node_core::lease::leader::Leases;
+use leasehold_node_core::observability::outages::{
     Daemon, EndedOutages, LocalView, OutageWatch, Sightings, Timestamps, boot_ms, outlived, shifted,
 };
 use leasehold_proto::peer::ServingRequest;

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError};
 
 use leasehold_model::Eligibility;
-use leasehold_node_core::report::{Fact, ReportWriter, Update};
+use leasehold_node_core::lease::report::{Fact, ReportWriter, Update};
 use leasehold_raft::clock::{boot_now, unix_ms};
 use tokio::sync::watch;
 

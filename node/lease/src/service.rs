@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, Epoch, GroupId, NodeId, Role};
-use leasehold_node_core::leader::{Leases, MemberReport, Reply};
+use leasehold_node_core::lease::leader::{Leases, MemberReport, Reply};
 use leasehold_proto::peer::lease_server::Lease;
 use leasehold_proto::peer::{
     DaemonDiedRequest, DaemonDiedResponse, DeliverStatementResponse, HistoryPosition,

@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use leasehold_model::{Condition, NodeId};
-use leasehold_node_core::report::Fact;
-use leasehold_node_core::spare_vote::{
+use leasehold_node_core::lease::report::Fact;
+use leasehold_node_core::placement::timers::{ARBITER_CALL_WITHIN, CLAIM_WITHIN};
+use leasehold_node_core::quorum::spare_vote::{
     self, Action, ArbiterChooser, ArbiterStatus, Choice, Record, SpareKeeper, View, can_serve,
 };
-use leasehold_node_core::timers::{ARBITER_CALL_WITHIN, CLAIM_WITHIN};
-use leasehold_node_core::votes::latest_spare;
+use leasehold_node_core::quorum::votes::latest_spare;
 use leasehold_raft::clock::boot_now;
 use leasehold_raft::latency::LOG_SYNC;
 use leasehold_raft::node::RaftNode;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use leasehold_model::{Cause, Role};
-use leasehold_node_core::member::ANNOUNCED_WITHIN;
-use leasehold_node_core::report::Fact;
+use leasehold_node_core::lease::member::ANNOUNCED_WITHIN;
+use leasehold_node_core::lease::report::Fact;
 use leasehold_raft::leadership::Reason;
 use leasehold_raft::node::RaftNode;
 use tokio::sync::mpsc;

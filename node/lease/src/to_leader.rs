@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{Epoch, GroupId, NodeId};
-use leasehold_node_core::leader::{Leases, MemberReport};
+use leasehold_node_core::lease::leader::{Leases, MemberReport};
 use leasehold_proto::peer::lease_client::LeaseClient;
 use leasehold_proto::peer::{LeaseName, ProposeRequest, RenewRequest};
 use leasehold_raft::network::{Channels, Connections, Transport, tuned};

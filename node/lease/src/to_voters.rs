@@ -10,7 +10,7 @@ use std::io;
 use std::sync::Arc;
 
 use leasehold_model::NodeId;
-use leasehold_node_core::renewals::{Path, PathStatus, PeerPaths};
+use leasehold_node_core::lease::renewals::{Path, PathStatus, PeerPaths};
 use leasehold_proto::peer::lease_client::LeaseClient;
 use leasehold_proto::peer::{
     HistoryPosition, SignedStatement, VoterPromise, VoterRenewal, VoterReply,

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum};
 use leasehold_daemon::member::cluster_file::parse_timing;
-use leasehold_node_core::cluster_file::TimingSetting;
+use leasehold_node_core::changes::cluster_file::TimingSetting;
 use leasehold_raft::identity::Addresses;
 use leasehold_raft::lease::Profile;
 

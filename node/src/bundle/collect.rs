@@ -7,7 +7,7 @@ use anyhow::{anyhow, bail};
 use leasehold_daemon::api::grpc::status::host_report::HostReport;
 use leasehold_daemon::support::utc::utc;
 use leasehold_node_config::redact::Redactor;
-use leasehold_node_core::status::Status;
+use leasehold_node_core::observability::status::Status;
 use leasehold_proto::control::{
     EventsRequest, ExplainRequest, ExportRequest, HistoryRequest, HostReportRequest,
     KernelTableRequest,

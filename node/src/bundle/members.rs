@@ -7,7 +7,7 @@ use anyhow::{Context, anyhow};
 use leasehold_daemon::member::cluster_file::ClusterFile;
 use leasehold_daemon::member::dial;
 use leasehold_daemon::support::status::decode;
-use leasehold_node_core::status::{Member, Status};
+use leasehold_node_core::observability::status::{Member, Status};
 use leasehold_proto::control::StatusRequest;
 use leasehold_raft::identity::{Identity, Settings};
 use tonic::transport::Channel;

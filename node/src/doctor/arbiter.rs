@@ -9,8 +9,8 @@ use leasehold_daemon::member::cluster_file::ClusterFile;
 use leasehold_dataplane::Sources;
 use leasehold_model::Role;
 use leasehold_node_config::document;
-use leasehold_node_core::arbiter::Fault;
-use leasehold_node_core::timing_measurement::is_claim_in_time;
+use leasehold_node_core::changes::timing_measurement::is_claim_in_time;
+use leasehold_node_core::quorum::arbiter::Fault;
 
 use super::{DaemonReport, Finding};
 

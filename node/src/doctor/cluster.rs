@@ -1,8 +1,8 @@
 //! The cluster's verdict and conditions, as findings.
 
 use leasehold_model::Code;
-use leasehold_node_core::cluster_health::{HealthVerdict, ListedCondition};
-use leasehold_node_core::status::Status;
+use leasehold_node_core::observability::cluster_health::{HealthVerdict, ListedCondition};
+use leasehold_node_core::observability::status::Status;
 
 use super::{Finding, Verdict};
 use crate::health;

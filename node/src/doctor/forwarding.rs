@@ -8,7 +8,7 @@ use std::time::Duration;
 use leasehold_dataplane::firewall::{self, FirewalldEffect, nat_servers};
 use leasehold_dataplane::{IpvsSysctl, ipvs};
 use leasehold_model::{Config, Family, Protocol, ServiceMatch};
-use leasehold_node_core::status::{Instance, Status};
+use leasehold_node_core::observability::status::{Instance, Status};
 use leasehold_raft::identity::Settings;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinSet;

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use leasehold_daemon::member::own_address;
 use leasehold_daemon::support::utc::utc;
-use leasehold_node_core::status::Status;
+use leasehold_node_core::observability::status::Status;
 use leasehold_raft::identity::{Expiry, Identity, NodeRights, Settings};
 
 use super::{Finding, Verdict};

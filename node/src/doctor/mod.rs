@@ -21,8 +21,8 @@ use std::time::SystemTime;
 use leasehold_daemon::support::paths::pin_dir;
 use leasehold_model::{Config, Instance, Role};
 use leasehold_node_config::document;
-use leasehold_node_core::status::Status;
-use leasehold_node_core::timing_measurement::TimingMeasurement;
+use leasehold_node_core::changes::timing_measurement::TimingMeasurement;
+use leasehold_node_core::observability::status::Status;
 use leasehold_raft::identity::{Error, Identity, Settings};
 use serde::Serialize;
 

@@ -9,7 +9,7 @@ use leasehold_daemon::member::dial;
 use leasehold_dataplane::pace::{Pace, Purpose};
 use leasehold_dataplane::probe::{self, Pacing};
 use leasehold_model::{Config, NodeId};
-use leasehold_node_core::status::Status;
+use leasehold_node_core::observability::status::Status;
 use leasehold_raft::identity::{Identity, Settings};
 
 use super::Finding;

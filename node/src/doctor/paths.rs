@@ -1,6 +1,6 @@
 //! Lists the working paths from this node to the voters. A failed path is among the conditions.
 
-use leasehold_node_core::status::Status;
+use leasehold_node_core::observability::status::Status;
 
 use super::Finding;
 

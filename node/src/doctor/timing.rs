@@ -1,6 +1,6 @@
 //! Compares the cluster's timing with what its members measure.
 
-use leasehold_node_core::timing_measurement::TimingMeasurement;
+use leasehold_node_core::changes::timing_measurement::TimingMeasurement;
 use leasehold_raft::identity::Settings;
 use leasehold_raft::lease::Timing;
 

@@ -8,9 +8,9 @@ use anyhow::ensure;
 use leasehold_daemon::member::arbiter::{Arbiter, from_cluster_file, within};
 use leasehold_daemon::support::out;
 use leasehold_model::NodeId;
-use leasehold_node_core::spare_vote::Record;
-use leasehold_node_core::timers::SLOW_ARBITER_CALL_WITHIN;
-use leasehold_node_core::votes::current_spare;
+use leasehold_node_core::placement::timers::SLOW_ARBITER_CALL_WITHIN;
+use leasehold_node_core::quorum::spare_vote::Record;
+use leasehold_node_core::quorum::votes::current_spare;
 use leasehold_raft::lease::StandIn;
 use leasehold_raft::state::State;
 

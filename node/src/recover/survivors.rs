@@ -9,7 +9,7 @@ use futures::future::join_all;
 use leasehold_daemon::member::dial;
 use leasehold_daemon::support::status::decode;
 use leasehold_model::{NodeId, Role};
-use leasehold_node_core::status::{Cluster, Status};
+use leasehold_node_core::observability::status::{Cluster, Status};
 use leasehold_proto::control::StatusRequest;
 use leasehold_proto::control::control_client::ControlClient;
 use leasehold_raft::identity::Identity;

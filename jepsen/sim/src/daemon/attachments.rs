@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use leasehold_model::{AttachmentStatus, BootNanos, Condition, Epoch};
-use leasehold_node_core::member::Desired;
-use leasehold_node_core::renewals::Liveness;
-use leasehold_node_core::report::Fact;
-use leasehold_node_core::serving::attachment::{Attachment, Call, Intervals, Location, Outcome};
+use leasehold_node_core::host::serving::attachment::{
+    Attachment, Call, Intervals, Location, Outcome,
+};
+use leasehold_node_core::lease::member::Desired;
+use leasehold_node_core::lease::renewals::Liveness;
+use leasehold_node_core::lease::report::Fact;
 use leasehold_node_lease::ReportSender;
 use leasehold_raft::clock::boot_now;
 use serde_json::json;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use leasehold_model::ClientFailure;
-use leasehold_node_core::client_probes::{ClientProbes, Outcome, Probe};
-use leasehold_node_core::renewals::Liveness;
-use leasehold_node_core::report::Fact;
-use leasehold_node_core::timers::CLIENT_ROUND;
+use leasehold_node_core::host::client_probes::{ClientProbes, Outcome, Probe};
+use leasehold_node_core::lease::renewals::Liveness;
+use leasehold_node_core::lease::report::Fact;
+use leasehold_node_core::placement::timers::CLIENT_ROUND;
 use leasehold_node_lease::ReportSender;
 use leasehold_raft::state::State;
 use tokio::sync::watch;

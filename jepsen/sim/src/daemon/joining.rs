@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use leasehold_model::NodeId;
 use leasehold_node_config::cluster_file::ListedMember;
-use leasehold_node_core::bootstrap::{Bootstrap, HostState, MemberIdentity, Reply, Step};
+use leasehold_node_core::quorum::bootstrap::{Bootstrap, HostState, MemberIdentity, Reply, Step};
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{Command, Outcome};
 use prost::bytes::Bytes;

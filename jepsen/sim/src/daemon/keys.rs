@@ -1,7 +1,7 @@
 //! Stands in for a member's keys, which a seed could not repeat. A signature is a hash of the public
 //! key and the message.
 
-use leasehold_node_core::bootstrap::MemberIdentity;
+use leasehold_node_core::quorum::bootstrap::MemberIdentity;
 use leasehold_node_lease::forks::Keys;
 use leasehold_raft::state::{Predecessor, State, Succession};
 use sha2::{Digest, Sha256};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, Eligibility, Role, Zoned};
-use leasehold_node_core::member::{Desired, Fencing, KernelCommand, Member, Settings};
-use leasehold_node_core::renewals::Liveness;
-use leasehold_node_core::serving::{PassOutcome, Serving};
+use leasehold_node_core::host::serving::{PassOutcome, Serving};
+use leasehold_node_core::lease::member::{Desired, Fencing, KernelCommand, Member, Settings};
+use leasehold_node_core::lease::renewals::Liveness;
 use leasehold_node_lease::holding::{self, Host, Inputs};
 use leasehold_node_lease::{Outages, ReportSender, ToLeader, ToVoters};
 use leasehold_raft::clock::boot_now;

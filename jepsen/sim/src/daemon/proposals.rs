@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use leasehold_model::{Config, GroupId, NodeId, Role, Script, TrackScript, Weight};
-use leasehold_node_core::bootstrap::MemberIdentity;
+use leasehold_node_core::quorum::bootstrap::MemberIdentity;
 use leasehold_raft::leadership::Reason;
 use leasehold_raft::lease::{Profile, Timing};
 use leasehold_raft::node::Proposed;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, Cause, GroupId, Revision};
-use leasehold_node_core::member::Desired;
-use leasehold_node_core::report::{BindProbes, Fact, Reasons};
-use leasehold_node_core::tracking::{Facts, ItemState, Verdict, evaluate};
+use leasehold_node_core::host::tracking::{Facts, ItemState, Verdict, evaluate};
+use leasehold_node_core::lease::member::Desired;
+use leasehold_node_core::lease::report::{BindProbes, Fact, Reasons};
 use leasehold_node_lease::ReportSender;
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::clock::boot_now;

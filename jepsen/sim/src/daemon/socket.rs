@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use leasehold_model::{NodeId, Role};
-use leasehold_node_core::renewals::Path;
+use leasehold_node_core::lease::renewals::Path;
 use leasehold_node_lease::Datagrams;
 use leasehold_raft::state::State;
 use prost::bytes::Bytes;

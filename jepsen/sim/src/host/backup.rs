@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::{fs, io};
 
-use leasehold_node_core::bootstrap::MemberIdentity;
+use leasehold_node_core::quorum::bootstrap::MemberIdentity;
 use leasehold_raft::Peer;
 use leasehold_raft::lease::has_spare;
 use leasehold_raft::state::State;

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use http_body_util::{BodyExt, Full};
 use leasehold_model::{Code, Condition, NodeId};
-use leasehold_node_core::bootstrap::{HostState, MemberIdentity};
+use leasehold_node_core::quorum::bootstrap::{HostState, MemberIdentity};
 use leasehold_raft::identity::Caller;
 use leasehold_raft::lease::Timing;
 use leasehold_raft::node::RaftNode;

@@ -1,7 +1,7 @@
 //! The acts in which the client check fails. Whatever the members remember of that, the VIPs must
 //! reach a director that serves.
 
-use leasehold_node_core::timers::CLIENT_STEADY_AFTER;
+use leasehold_node_core::placement::timers::CLIENT_STEADY_AFTER;
 use serde_json::json;
 
 use super::healing::{Handicap, address};

@@ -168,7 +168,7 @@ pub(crate) fn member_conditions(director: &Director<'_>) -> impl Iterator<Item =
 pub(super) fn conditions(director: &Director<'_>, slot: &Slot<'_>) -> Vec<Condition> {
     let mut conditions: Vec<_> = member_conditions(director).collect();
     if slot.excludes(director.name) {
-        conditions.push(Condition::new(Code::NeverHolds, crate::tracking::NEVER_HOLDS));
+        conditions.push(Condition::new(Code::NeverHolds, crate::host::tracking::NEVER_HOLDS));
         return conditions;
     }
     let is_holder = slot.holder == Some(director.node);

@@ -13,7 +13,7 @@ use super::board::Board;
 use super::clients::may_help;
 use super::rank::Rank;
 use super::{Clients, Director, Slot, span};
-use crate::timers::{CLIENT_RETURN_WAIT, CLIENT_ROUND_WAIT, CLIENT_UNCHECKED_FOR};
+use crate::placement::timers::{CLIENT_RETURN_WAIT, CLIENT_ROUND_WAIT, CLIENT_UNCHECKED_FOR};
 
 /// The group's record. While none can be stored, the directors that lost the group make up a single
 /// round, which is forgotten once the check is steady. They return only if the holder fails.

@@ -23,7 +23,7 @@ use super::client_rounds::recent_failure;
 use super::cloud::{Access, Outlook};
 use super::rank::Health;
 use super::{Clients, Director, Slot};
-use crate::tracking::is_service_check;
+use crate::host::tracking::is_service_check;
 
 /// A director's worst connectivity problem; `None` if it has no problem.
 type Trouble = Option<(Health, Condition)>;

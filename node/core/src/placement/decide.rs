@@ -9,7 +9,7 @@ use super::board::Board;
 use super::rank::Rank;
 use super::wait::Wait;
 use super::{Cause, Placer, Slot};
-use crate::timers::{BALANCE_AFTER, YIELD_SETTLES};
+use crate::placement::timers::{BALANCE_AFTER, YIELD_SETTLES};
 
 /// What happens to one group, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]

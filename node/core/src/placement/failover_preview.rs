@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::board::Board;
 use super::decide::{Ruling, decide};
 use super::{Director, Placer, Slot, describe_bar};
-use crate::cluster_health::{self, LeaderFindings};
+use crate::observability::cluster_health::{self, LeaderFindings};
 
 /// The maximum number of problems listed for one member.
 const TROUBLES_MAX: usize = 8;

@@ -30,6 +30,7 @@ mod pin;
 mod placer;
 mod rank;
 mod shares;
+pub mod timers;
 mod wait;
 
 #[cfg(test)]

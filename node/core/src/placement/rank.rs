@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use leasehold_model::{Cause, Code, Condition, Severity};
 
 use super::cloud::Access;
-use crate::tracking::LINK;
+use crate::host::tracking::LINK;
 
 /// How well a director can serve a group, from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

@@ -14,7 +14,7 @@ use super::board::Board;
 use super::decide::{Awaited, Round, Ruling, Stay};
 use super::rank::{Health, Rank};
 use super::{Director, Lag, Slot};
-use crate::timers::AGREES_WITHIN;
+use crate::placement::timers::AGREES_WITHIN;
 
 /// A director's state and eligibility for its own share.
 #[derive(Clone, Copy)]

@@ -8,7 +8,7 @@
 use leasehold_model::{BootNanos, Cause, Code, Eligibility, Instance, NodeId, Revision};
 
 use super::{Director, Lag, Slot};
-use crate::timers::CHECKED_WITHIN;
+use crate::placement::timers::CHECKED_WITHIN;
 
 /// A pending decision: the first grant of a new group, or a move from a holder that still serves.
 #[derive(Clone, Copy, Debug)]

@@ -7,12 +7,12 @@ use std::time::Duration;
 use leasehold_dataplane::links::Link;
 use leasehold_dataplane::service::Health;
 use leasehold_model::{Epoch, GroupId};
-use leasehold_node_core::events::NoQuorum;
-use leasehold_node_core::member::{Desired, Handover, OpenLeases};
-use leasehold_node_core::other_clusters::Clearance;
-use leasehold_node_core::renewals::{Liveness, PathStatus};
-use leasehold_node_core::tracking::Facts;
-use leasehold_node_core::yielding::ClaimedVips;
+use leasehold_node_core::host::other_clusters::Clearance;
+use leasehold_node_core::host::tracking::Facts;
+use leasehold_node_core::host::yielding::ClaimedVips;
+use leasehold_node_core::lease::member::{Desired, Handover, OpenLeases};
+use leasehold_node_core::lease::renewals::{Liveness, PathStatus};
+use leasehold_node_core::observability::events::NoQuorum;
 use tokio::sync::watch;
 
 use crate::director::adverts::Farewells;

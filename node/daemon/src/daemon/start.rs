@@ -11,7 +11,7 @@ use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::fence::{Fence, FenceError, Gate};
 use leasehold_dataplane::{Capability, Sources, links};
 use leasehold_model::{Connectivity, Eligibility, Revision, Role};
-use leasehold_node_core::member::Fencing;
+use leasehold_node_core::lease::member::Fencing;
 use leasehold_raft::identity::Directory;
 use leasehold_raft::lease::{Profile, Timing};
 use leasehold_raft::node::{RaftNode, RaftSettings};

@@ -16,8 +16,8 @@ use leasehold_model::{
     Auth, AuthHmac, AuthType, Config, Family, ForeignMaster, Global, GroupId, Instance, SharedMap,
     VrrpVersion,
 };
+use leasehold_node_core::host::yielding::{Claim, ClaimedVips};
 use leasehold_node_core::placement;
-use leasehold_node_core::yielding::{Claim, ClaimedVips};
 use serde::{Deserialize, Serialize};
 
 use super::hmac_keys::HmacKeys;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{Epoch, GroupId};
-use leasehold_node_core::member::OpenLeases;
+use leasehold_node_core::lease::member::OpenLeases;
 use tokio::sync::watch;
 use tokio::sync::watch::error::RecvError;
 
@@ -35,7 +35,7 @@ impl Holding {
 mod tests {
     use std::time::Duration;
 
-    use leasehold_node_core::member::OpenLease;
+    use leasehold_node_core::lease::member::OpenLease;
 
     use super::*;
 

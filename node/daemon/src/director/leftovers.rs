@@ -12,7 +12,7 @@ use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::fence::{Fence, FenceError, Gate, boot_now};
 use leasehold_dataplane::plan::Bound;
 use leasehold_model::{BootNanos, GroupId, Instance, NodeId, Zoned};
-use leasehold_node_core::member::Fenced;
+use leasehold_node_core::lease::member::Fenced;
 use leasehold_raft::identity::Directory;
 use leasehold_raft::state::State;
 use leasehold_raft::store;

@@ -13,9 +13,9 @@ use leasehold_dataplane::links::{self, Link};
 use leasehold_dataplane::pace::Pace;
 use leasehold_dataplane::{Sources, sysctl};
 use leasehold_model::{Code, Config, Eligibility, Problem, Revision};
-use leasehold_node_core::plan::Findings;
-use leasehold_node_core::report::{Fact, Machine, ReportWriter, obstacles};
-use leasehold_node_core::tracking::{Facts, evaluate};
+use leasehold_node_core::changes::plan::Findings;
+use leasehold_node_core::host::tracking::{Facts, evaluate};
+use leasehold_node_core::lease::report::{Fact, Machine, ReportWriter, obstacles};
 use leasehold_raft::state::State;
 
 use super::{cloud, connectivity, health, services, tracking};

@@ -9,8 +9,8 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, anyhow, bail};
 use leasehold_model::{Instance, NodeId, Problem};
-use leasehold_node_core::listen_address::{Step, next};
-use leasehold_node_core::report::Fact;
+use leasehold_node_core::lease::report::Fact;
+use leasehold_node_core::quorum::listen_address::{Step, next};
 use leasehold_node_lease::ReportSender;
 use leasehold_proto::control::StatusRequest;
 use leasehold_proto::control::control_client::ControlClient;

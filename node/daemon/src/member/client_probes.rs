@@ -16,10 +16,10 @@ use leasehold_dataplane::{Sources, sysctl};
 use leasehold_model::{
     CLIENT_TIMEOUT_MS, Check, CheckKind, ClientFailure, ClientView, Config, NodeId,
 };
-use leasehold_node_core::client_probes::{ClientProbes, Outcome, Probe};
-use leasehold_node_core::renewals::Liveness;
-use leasehold_node_core::report::Fact;
-use leasehold_node_core::timers::{CLIENT_ROUND, PREFLIGHT_CHECK_WITHIN};
+use leasehold_node_core::host::client_probes::{ClientProbes, Outcome, Probe};
+use leasehold_node_core::lease::renewals::Liveness;
+use leasehold_node_core::lease::report::Fact;
+use leasehold_node_core::placement::timers::{CLIENT_ROUND, PREFLIGHT_CHECK_WITHIN};
 use leasehold_node_lease::ReportSender;
 use leasehold_raft::state::State;
 use tokio::sync::watch;

@@ -14,7 +14,7 @@ use leasehold_dataplane::links;
 use leasehold_dataplane::pace::{Pace, Purpose};
 use leasehold_dataplane::probe::{Pacing, who_claims};
 use leasehold_model::Role;
-use leasehold_node_core::timers::HELLO_INTERVAL;
+use leasehold_node_core::placement::timers::HELLO_INTERVAL;
 use leasehold_raft::identity::Settings;
 use leasehold_raft::state::State;
 use tokio::sync::watch;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use leasehold_dataplane::frame::Mac;
 use leasehold_dataplane::link_socket::LinkSocket;
 use leasehold_model::NodeId;
-use leasehold_node_core::renewals::Path;
+use leasehold_node_core::lease::renewals::Path;
 use leasehold_node_lease::Datagrams;
 use leasehold_raft::network::Channels;
 use leasehold_raft::node::RaftNode;

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use leasehold_node_core::report::Fact;
+use leasehold_node_core::lease::report::Fact;
 use leasehold_node_lease::ReportSender;
 use leasehold_raft::store::DiskReserve;
 

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_model::{Code, Condition, NodeId, Role};
-use leasehold_node_core::events::{
+use leasehold_node_core::lease::renewals::PathStatus;
+use leasehold_node_core::lease::report::Fact;
+use leasehold_node_core::observability::events::{
     NoQuorum, Outbox, PathWatch, QuorumWatch, Rollback, SpareStatus, Voters, describe_event,
 };
-use leasehold_node_core::renewals::PathStatus;
-use leasehold_node_core::report::Fact;
 use leasehold_node_lease::{ReportSender, governor};
 use leasehold_raft::MissingEntries;
 use leasehold_raft::clock::{boot_now, unix_ms};

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{Eligibility, Epoch, GroupId};
-use leasehold_node_core::member::OpenLeases;
-use leasehold_node_core::outages::{LocalView, Sightings};
+use leasehold_node_core::lease::member::OpenLeases;
+use leasehold_node_core::observability::outages::{LocalView, Sightings};
 use leasehold_node_lease::Outages;
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::node::RaftNode;

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use leasehold_model::BootNanos;
-use leasehold_node_core::outages::{Daemon, Sightings, boot_ms, shifted};
+use leasehold_node_core::observability::outages::{Daemon, Sightings, boot_ms, shifted};
 use leasehold_node_lease::Outages;
 use leasehold_raft::clock::{boot_now, unix_ms};
 use leasehold_raft::identity::SavedFile;

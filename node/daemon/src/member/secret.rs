@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use leasehold_model::{Code, Condition, Role};
-use leasehold_node_core::report::Fact;
+use leasehold_node_core::lease::report::Fact;
 use leasehold_node_lease::ReportSender;
 use leasehold_raft::identity::{Error, Settings, SharedSecret};
 

@@ -4,7 +4,7 @@
 //! more wake-up, so a burst of writes does not wake a dozen threads per write. Only wake-ups are
 //! delayed: a read always returns the newest state, which is the state that the lease thread sees.
 
-use leasehold_node_core::member::UPDATE_INTERVAL;
+use leasehold_node_core::lease::member::UPDATE_INTERVAL;
 use tokio::sync::watch::error::RecvError;
 use tokio::sync::watch::{self, Ref};
 

@@ -1,7 +1,7 @@
 //! Decodes a daemon's status document.
 
 use anyhow::Context;
-use leasehold_node_core::status::Status;
+use leasehold_node_core::observability::status::Status;
 
 /// Every reader calls this function, so that the binary has one copy of the large decoder.
 #[inline(never)]

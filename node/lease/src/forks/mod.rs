@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{NodeId, Role, Severity};
-use leasehold_node_core::forks::{
+use leasehold_node_core::lease::renewals::Path;
+use leasehold_node_core::lease::report::Fact;
+use leasehold_node_core::placement::timers::STATEMENT_INTERVAL;
+use leasehold_node_core::quorum::forks::{
     Contacts, ForkConditions, ForkResolver, OwnView, Search, Statement,
 };
-use leasehold_node_core::renewals::Path;
-use leasehold_node_core::report::Fact;
-use leasehold_node_core::timers::STATEMENT_INTERVAL;
 use leasehold_proto::peer::SignedStatement;
 use leasehold_raft::clock::boot_now;
 use leasehold_raft::node::RaftNode;

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 
 use leasehold_model::{BootNanos, NodeId};
-use leasehold_node_core::forks::{ClaimPage, Contest, Question, Receipt, Side, Statement};
+use leasehold_node_core::quorum::forks::{ClaimPage, Contest, Question, Receipt, Side, Statement};
 use leasehold_proto::peer::{
     ForkContest, ForkQuestion, ForkStatement, SignedStatement, StatementId,
 };
@@ -238,7 +238,7 @@ fn decode_contest(wire: ForkContest) -> Contest {
 mod tests {
     use std::sync::Arc;
 
-    use leasehold_node_core::forks::VERDICTS_MAX;
+    use leasehold_node_core::quorum::forks::VERDICTS_MAX;
     use leasehold_raft::state::{Lineage, Position};
     use sha2::{Digest, Sha256};
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use leasehold_model::{BootNanos, Cause, GroupId, NodeId};
-use leasehold_node_core::leader::{Leases, MemberReport, Reply, Reports};
+use leasehold_node_core::lease::leader::{Leases, MemberReport, Reply, Reports};
 use leasehold_node_core::placement::Explanation;
 use leasehold_raft::state::JournalRecord;
 use tokio::sync::{Mutex, broadcast, mpsc, oneshot, watch};

@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use leasehold_model::{BootNanos, Cause, GroupId, NodeId};
-use leasehold_node_core::events::EventRecorder;
-use leasehold_node_core::leader::{
+use leasehold_node_core::lease::leader::{
     Contact, Leader, LeaderCommand, Leases, MemberReport, Notice, Reply, Reports, Settled,
 };
+use leasehold_node_core::lease::renewals::Liveness;
+use leasehold_node_core::observability::events::EventRecorder;
 use leasehold_node_core::placement::Explanation;
-use leasehold_node_core::renewals::Liveness;
 use leasehold_raft::clock::{boot_now, unix_ms};
 use leasehold_raft::leadership::Reason;
 use leasehold_raft::node::RaftNode;

@@ -6,7 +6,7 @@ use leasehold_model::{ClientCheck, ClientCheckResult, ClientFailure, Network, Un
 
 use super::conditions::{health, serving};
 use super::*;
-use crate::cluster_health::HealthVerdict::{self, Degraded, Down};
+use crate::observability::cluster_health::HealthVerdict::{self, Degraded, Down};
 
 const VIP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
 

@@ -4,7 +4,7 @@ use leasehold_model::{AttachmentStatus, AwsSettings, Cloud, Severity};
 
 use super::conditions::{health, serving};
 use super::*;
-use crate::cluster_health::HealthVerdict;
+use crate::observability::cluster_health::HealthVerdict;
 
 /// ds1 holds the instance and has its addresses.
 fn attached() -> World {

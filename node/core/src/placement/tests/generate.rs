@@ -9,7 +9,7 @@ use proptest::prelude::*;
 use proptest::sample::select;
 
 use super::*;
-use crate::tracking::LINK;
+use crate::host::tracking::LINK;
 
 const MEMBERS: u64 = 4;
 

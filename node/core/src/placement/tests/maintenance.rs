@@ -9,9 +9,9 @@ use leasehold_raft_core::state::{Command, Entry, PauseChange};
 
 use super::conditions::{health, serving, settle};
 use super::*;
-use crate::cluster_health::HealthVerdict;
-use crate::cluster_health::scripts::new_common_results;
-use crate::tracking::{Facts, ItemState, evaluate};
+use crate::host::tracking::{Facts, ItemState, evaluate};
+use crate::observability::cluster_health::HealthVerdict;
+use crate::observability::cluster_health::scripts::new_common_results;
 
 const SCRIPT: &str = "track_script = { chk = 0 }";
 

@@ -16,7 +16,7 @@ use std::time::Duration;
 use leasehold_model::{Code, Condition, ForeignRouter, GroupId, NodeId, Revision, Role};
 
 use super::*;
-use crate::timers::BALANCE_AFTER;
+use crate::placement::timers::BALANCE_AFTER;
 use world::World;
 
 fn grant(to: u64, cause: Cause) -> Vec<Decision> {

@@ -3,7 +3,7 @@
 use leasehold_model::{Connectivity, Revision};
 
 use super::*;
-use crate::timers::CHECKED_WITHIN;
+use crate::placement::timers::CHECKED_WITHIN;
 
 /// ds1 holds the group, and no director has checked the new revision.
 fn changed() -> World {

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use leasehold_dataplane::Sources;
 use leasehold_dataplane::pace::Pace;
 use leasehold_model::Revision;
-use leasehold_node_core::timing_measurement::DiskTest;
-use leasehold_node_core::tracking::Facts;
+use leasehold_node_core::changes::timing_measurement::DiskTest;
+use leasehold_node_core::host::tracking::Facts;
 use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::control_server::Control;
 use leasehold_proto::control::{

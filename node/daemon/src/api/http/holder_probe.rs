@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use hyper::StatusCode;
 use leasehold_model::NodeId;
-use leasehold_node_core::report::Fact;
+use leasehold_node_core::lease::report::Fact;
 use leasehold_node_lease::ReportSender;
 use leasehold_raft::state::State;
 use percent_encoding::percent_decode_str;

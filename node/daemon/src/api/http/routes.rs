@@ -9,7 +9,7 @@ use hyper::header::{self, HeaderValue};
 use hyper::http::uri::Authority;
 use hyper::{Method, Request, Response, StatusCode, Version};
 use leasehold_model::Revision;
-use leasehold_node_core::events::{describe_event, known_events};
+use leasehold_node_core::observability::events::{describe_event, known_events};
 
 use super::cache::Cache;
 use super::holder_probe::{self, HolderProbe};

@@ -1,7 +1,7 @@
 //! Metrics of the cluster's verdict and its conditions.
 
 use leasehold_model::Code;
-use leasehold_node_core::cluster_health::{ClusterHealth, HealthVerdict};
+use leasehold_node_core::observability::cluster_health::{ClusterHealth, HealthVerdict};
 
 use super::exposition::Exposition;
 

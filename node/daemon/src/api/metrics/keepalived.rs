@@ -3,7 +3,7 @@
 
 use leasehold_dataplane::vrrp::wire::Reason;
 use leasehold_model::{Instance, Vip};
-use leasehold_node_core::notify::State as Vrrp;
+use leasehold_node_core::host::notify::State as Vrrp;
 use leasehold_raft::state::State;
 
 use super::Sources;

@@ -12,8 +12,8 @@ use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
 use leasehold_dataplane::fence::Gate;
+use leasehold_node_core::host::tracking::Facts;
 use leasehold_node_core::placement::FailoverPreview;
-use leasehold_node_core::tracking::Facts;
 use tokio::sync::watch;
 
 use crate::api::grpc::status::view::View;

@@ -11,7 +11,7 @@ use anyhow::Context;
 use leasehold_dataplane::fence::{Fence, Gate};
 use leasehold_dataplane::pace::Pace;
 use leasehold_model::{Eligibility, Role};
-use leasehold_node_core::member::{self, Fencing};
+use leasehold_node_core::lease::member::{self, Fencing};
 use leasehold_node_lease::holding::{self, Order};
 use leasehold_node_lease::{
     LeaseService, Outages, ReportSender, ToLeader, ToVoters, VoterCalls, forks, governor,

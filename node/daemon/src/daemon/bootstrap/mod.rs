@@ -11,7 +11,7 @@ use futures::future::join_all;
 use leasehold_dataplane::fence::Fence;
 use leasehold_model::Role;
 use leasehold_node_config::cluster_file::ListedMember;
-use leasehold_node_core::bootstrap::{Bootstrap, HostState, MemberIdentity, Step};
+use leasehold_node_core::quorum::bootstrap::{Bootstrap, HostState, MemberIdentity, Step};
 use leasehold_proto::peer::admission_client::AdmissionClient;
 use leasehold_raft::identity::{
     Directory, Purpose, SharedSecret, Token, complete_join, found, node_endpoint, prepare_join,

@@ -6,7 +6,7 @@ use std::future::ready;
 use std::path::Path;
 
 use leasehold_node_config::cluster_file::ListedMember;
-use leasehold_node_core::bootstrap::HostState;
+use leasehold_node_core::quorum::bootstrap::HostState;
 use leasehold_proto::peer::admission_server::{Admission, AdmissionServer};
 use leasehold_proto::peer::{JoinRequest, JoinResponse, Signed};
 use leasehold_raft::identity::{Directory, SharedSecret, anonymous_server_config};

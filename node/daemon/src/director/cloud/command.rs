@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context, bail};
 use leasehold_model::{CloudCommands, Script};
-use leasehold_node_core::serving::attachment::{Location, Outcome};
+use leasehold_node_core::host::serving::attachment::{Location, Outcome};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 

@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use hyper::{Method, Request, header};
 use leasehold_model::{HetznerSettings, Network, Problem};
-use leasehold_node_core::serving::attachment::{Fault, Location, Outcome};
+use leasehold_node_core::host::serving::attachment::{Fault, Location, Outcome};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;

@@ -16,9 +16,9 @@ use std::sync::Arc;
 
 use leasehold_dataplane::Sources;
 use leasehold_model::{AttachmentStatus, Condition, Config, Epoch, Role};
-use leasehold_node_core::renewals::Liveness;
-use leasehold_node_core::report::Fact;
-use leasehold_node_core::serving::attachment::{Attachment, Intervals};
+use leasehold_node_core::host::serving::attachment::{Attachment, Intervals};
+use leasehold_node_core::lease::renewals::Liveness;
+use leasehold_node_core::lease::report::Fact;
 use leasehold_node_lease::{Outages, ReportSender};
 use leasehold_raft::identity::SavedFile;
 use leasehold_raft::state::State;

@@ -6,9 +6,9 @@ use std::net::IpAddr;
 use futures::future::join_all;
 use leasehold_dataplane::Sources;
 use leasehold_model::{Code, Condition, Config};
-use leasehold_node_core::plan::Findings;
-use leasehold_node_core::serving::attachment::{Call, Fault, Outcome};
-use leasehold_node_core::timers::PREFLIGHT_CHECK_WITHIN;
+use leasehold_node_core::changes::plan::Findings;
+use leasehold_node_core::host::serving::attachment::{Call, Fault, Outcome};
+use leasehold_node_core::placement::timers::PREFLIGHT_CHECK_WITHIN;
 use tokio::time::timeout;
 
 use super::provider::{Owners, Provider, Target, private_vips};

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use anyhow::{Context, ensure};
 use leasehold_dataplane::Sources;
 use leasehold_model::{Alerts, BootNanos, Cloud, Config, Epoch, GroupId, Instance, Problem};
-use leasehold_node_core::serving::attachment::{Call, Fault, Outcome};
+use leasehold_node_core::host::serving::attachment::{Call, Fault, Outcome};
 use serde::{Deserialize, Serialize};
 
 use super::aws::{Aws, is_private};

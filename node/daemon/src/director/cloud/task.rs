@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{BootNanos, Code, Epoch, NodeId};
-use leasehold_node_core::serving::attachment::{Attachment, Call, Intervals, Outcome};
+use leasehold_node_core::host::serving::attachment::{Attachment, Call, Intervals, Outcome};
 use leasehold_raft::state::EventKind;
 use tokio::sync::watch;
 use tokio::time::sleep;

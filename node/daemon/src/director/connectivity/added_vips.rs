@@ -12,8 +12,8 @@ use leasehold_dataplane::links::Link;
 use leasehold_dataplane::pace::{Pace, Purpose};
 use leasehold_dataplane::probe::{Answers, Pacing, who_answers_either_probe};
 use leasehold_model::Config;
-use leasehold_node_core::plan::added_vips;
-use leasehold_node_core::timers::PREFLIGHT_CHECK_WITHIN;
+use leasehold_node_core::changes::plan::added_vips;
+use leasehold_node_core::placement::timers::PREFLIGHT_CHECK_WITHIN;
 use leasehold_raft::state::State;
 
 const REPLY_TIMEOUT: Duration = Duration::from_millis(200);

@@ -29,13 +29,13 @@ use leasehold_model::{
     Code, Config, Connectivity, ConnectivityFault, Family, GroupId, Instance, NodeId,
     OtherClusters, Revision, Role, Severity,
 };
-use leasehold_node_core::gateways::Gateways;
-use leasehold_node_core::hello::{CopyFilter, HelloMonitor};
-use leasehold_node_core::other_clusters::{Clearance, ConflictDetector};
+use leasehold_node_core::host::gateways::Gateways;
+use leasehold_node_core::host::hello::{CopyFilter, HelloMonitor};
+use leasehold_node_core::host::other_clusters::{Clearance, ConflictDetector};
+use leasehold_node_core::lease::renewals::{LINKS_MAX, Path, SharedLinks};
+use leasehold_node_core::lease::report::{Fact, FaultAges};
+use leasehold_node_core::placement::timers::{HELLO_INTERVAL, HELLO_ROUNDS};
 use leasehold_node_core::placement::{complaints, interfaces};
-use leasehold_node_core::renewals::{LINKS_MAX, Path, SharedLinks};
-use leasehold_node_core::report::{Fact, FaultAges};
-use leasehold_node_core::timers::{HELLO_INTERVAL, HELLO_ROUNDS};
 use leasehold_node_lease::ReportSender;
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::clock::boot_now;

@@ -1,5 +1,5 @@
 //! Detects other clusters, by passing the frames that this thread receives to the
-//! [`ConflictDetector`](leasehold_node_core::other_clusters::ConflictDetector).
+//! [`ConflictDetector`](leasehold_node_core::host::other_clusters::ConflictDetector).
 
 use std::collections::BTreeMap;
 
@@ -7,8 +7,8 @@ use leasehold_dataplane::hello::{ProbeReply, ReceivedHello};
 use leasehold_dataplane::links::Link;
 use leasehold_dataplane::pace::Purpose;
 use leasehold_model::{Cause, Code, GroupId, OtherClusters};
-use leasehold_node_core::other_clusters::LinkTraffic;
-use leasehold_node_core::report::Fact;
+use leasehold_node_core::host::other_clusters::LinkTraffic;
+use leasehold_node_core::lease::report::Fact;
 use leasehold_node_lease::holding::Order;
 
 use super::ConnectivityThread;

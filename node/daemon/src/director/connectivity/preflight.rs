@@ -12,10 +12,12 @@ use leasehold_dataplane::plan::remote_address;
 use leasehold_dataplane::probe::{Pacing, who_answers};
 use leasehold_dataplane::route_lookup::gateway_to;
 use leasehold_model::{Config, ConnectivityFault, Network};
-use leasehold_node_core::gateways::Gateways;
+use leasehold_node_core::changes::plan::{Findings, HostNetwork};
+use leasehold_node_core::host::gateways::Gateways;
 use leasehold_node_core::placement::networks;
-use leasehold_node_core::plan::{Findings, HostNetwork};
-use leasehold_node_core::timers::{HELLO_INTERVAL, HELLO_ROUNDS, PREFLIGHT_CHECK_WITHIN};
+use leasehold_node_core::placement::timers::{
+    HELLO_INTERVAL, HELLO_ROUNDS, PREFLIGHT_CHECK_WITHIN,
+};
 
 use super::client_routes;
 

@@ -10,7 +10,7 @@ use leasehold_dataplane::hello::ProbeReply;
 use leasehold_dataplane::links::Link;
 use leasehold_dataplane::pace::{Backlog, Pace, Purpose};
 use leasehold_model::BootNanos;
-use leasehold_node_core::sent_probes::{SentProbes, Target};
+use leasehold_node_core::host::sent_probes::{SentProbes, Target};
 
 use super::{ConnectivityThread, source};
 

@@ -14,7 +14,7 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{
     Alerts, BootNanos, Check, CheckKind, Config, RealName, RealServer, TrackFile, VirtualServer,
 };
-use leasehold_node_core::last_result::LastResult;
+use leasehold_node_core::observability::last_result::LastResult;
 use tokio::sync::watch;
 
 use super::method::{self, Method, Outcome};

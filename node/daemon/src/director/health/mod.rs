@@ -24,8 +24,8 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{
     Config, GroupId, NodeId, Overrides, RealName, VirtualServer, overridden_since,
 };
-use leasehold_node_core::member::OpenLeases;
-use leasehold_node_core::migration::CheckedConfig;
+use leasehold_node_core::changes::migration::CheckedConfig;
+use leasehold_node_core::lease::member::OpenLeases;
 use leasehold_raft::state::State;
 use tokio::sync::watch;
 

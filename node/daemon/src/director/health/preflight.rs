@@ -11,7 +11,7 @@ use leasehold_dataplane::Sources;
 use leasehold_dataplane::checker::{CheckState, Effect, Finding, Findings, Health, Name, Verdict};
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{Check, CheckKind, Config, Forward, Protocol, VirtualServer};
-use leasehold_node_core::timers::{PREFLIGHT_CHECK_WITHIN, PREFLIGHT_STARTS_WITHIN};
+use leasehold_node_core::placement::timers::{PREFLIGHT_CHECK_WITHIN, PREFLIGHT_STARTS_WITHIN};
 use leasehold_raft::state::State;
 use tokio::time::{Instant, timeout};
 

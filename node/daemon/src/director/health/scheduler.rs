@@ -8,7 +8,7 @@ use std::time::Duration;
 use leasehold_dataplane::checker::{Checker, Effect};
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::BootNanos;
-use leasehold_node_core::last_result::{LastResult, ResultKind};
+use leasehold_node_core::observability::last_result::{LastResult, ResultKind};
 use leasehold_raft::clock::unix_ms;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};

@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_model::{
     BootNanos, Epoch, Instance, Protocol, RealServer, Scope, Service, Vip, VirtualServer,
 };
-use leasehold_node_core::member::OpenLease;
+use leasehold_node_core::lease::member::OpenLease;
 use tokio::time::timeout;
 
 use super::*;

@@ -9,9 +9,9 @@ use leasehold_dataplane::fence::{Fence, boot_now};
 use leasehold_dataplane::plan::{Binding, Macvlan, in_any_zone, missing};
 use leasehold_dataplane::{DataplaneError, links, sysctl};
 use leasehold_model::{Config, GroupId, Instance, Problem, Zoned};
-use leasehold_node_core::member::{Desired, bindings, instances_of, is_left_to_others};
-use leasehold_node_core::report::{BindProbes, Fact, Machine, OWN_ADDRESSES_MAX, obstacles};
-use leasehold_node_core::serving::Step;
+use leasehold_node_core::host::serving::Step;
+use leasehold_node_core::lease::member::{Desired, bindings, instances_of, is_left_to_others};
+use leasehold_node_core::lease::report::{BindProbes, Fact, Machine, OWN_ADDRESSES_MAX, obstacles};
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::state::Cause;
 

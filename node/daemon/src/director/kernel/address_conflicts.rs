@@ -12,8 +12,8 @@ use leasehold_dataplane::pace::{Pace, Purpose};
 use leasehold_dataplane::plan::Binding;
 use leasehold_dataplane::probe::{self, Pacing};
 use leasehold_model::{Code, GroupId, Instance, Problem};
-use leasehold_node_core::member::Desired;
-use leasehold_node_core::report::Fact;
+use leasehold_node_core::lease::member::Desired;
+use leasehold_node_core::lease::report::Fact;
 use leasehold_node_lease::ReportSender;
 use tokio::sync::{Semaphore, watch};
 

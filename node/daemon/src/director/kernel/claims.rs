@@ -13,9 +13,9 @@ use leasehold_dataplane::Kernel;
 use leasehold_dataplane::links::{self, Link};
 use leasehold_dataplane::plan::Bound;
 use leasehold_model::{Config, Zoned};
-use leasehold_node_core::member::yields;
-use leasehold_node_core::serving::Pass;
-use leasehold_node_core::yielding::{Claim, ClaimedVips};
+use leasehold_node_core::host::serving::Pass;
+use leasehold_node_core::host::yielding::{Claim, ClaimedVips};
+use leasehold_node_core::lease::member::yields;
 use tokio::sync::watch;
 
 use crate::support::wake;

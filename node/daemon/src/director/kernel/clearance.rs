@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use leasehold_dataplane::links::Link;
 use leasehold_dataplane::plan::Binding;
 use leasehold_model::{Config, Instance};
-use leasehold_node_core::member::Desired;
+use leasehold_node_core::lease::member::Desired;
 
 use super::KernelThread;
 

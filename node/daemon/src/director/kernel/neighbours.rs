@@ -7,7 +7,7 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::pace::Purpose;
 use leasehold_dataplane::plan::{Announced, Binding, Bound};
 use leasehold_model::{GroupId, Zoned};
-use leasehold_node_core::member::{Desired, places};
+use leasehold_node_core::lease::member::{Desired, places};
 use leasehold_raft::state::State;
 
 use super::KernelThread;

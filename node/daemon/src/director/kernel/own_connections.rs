@@ -11,8 +11,8 @@ use leasehold_dataplane::connections::{self, Connection};
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::plan::in_any_zone;
 use leasehold_model::Zoned;
-use leasehold_node_core::departures::Departures;
-use leasehold_node_core::serving::AfterPass;
+use leasehold_node_core::host::departures::Departures;
+use leasehold_node_core::host::serving::AfterPass;
 use tokio::task::JoinSet;
 
 use super::KernelThread;

@@ -6,15 +6,15 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::plan::Binding;
 use leasehold_dataplane::{DataplaneError, Report};
 use leasehold_model::{GroupId, Zoned};
-use leasehold_node_core::member::Desired;
-use leasehold_node_core::report::Fact;
-use leasehold_node_core::serving::{Pass, PassOutcome};
+use leasehold_node_core::host::serving::{Pass, PassOutcome};
+use leasehold_node_core::lease::member::Desired;
+use leasehold_node_core::lease::report::Fact;
 
 use super::{KernelThread, repairs};
 use crate::support::wake;
 
 impl KernelThread {
-    /// Passes the latest inputs to [`Serving`](leasehold_node_core::serving::Serving).
+    /// Passes the latest inputs to [`Serving`](leasehold_node_core::host::serving::Serving).
     pub(super) fn update_serving(&mut self) {
         let (desired, now) = (self.inputs.desired.borrow_and_update().clone(), boot_now());
         self.serving.handle_services_ready(*self.inputs.services_ready.borrow_and_update());

@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::plan::Binding;
 use leasehold_model::GroupId;
-use leasehold_node_core::member::Desired;
+use leasehold_node_core::lease::member::Desired;
 use tokio::time::Instant;
 
 use super::lifetime::lifetime;

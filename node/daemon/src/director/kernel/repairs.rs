@@ -7,8 +7,8 @@ use leasehold_dataplane::Report;
 use leasehold_dataplane::fence::{Attached, Displaced, boot_now};
 use leasehold_dataplane::links::Link;
 use leasehold_model::{Code, Problem, Zoned};
-use leasehold_node_core::displacements::Displacements;
-use leasehold_node_core::report::Fact;
+use leasehold_node_core::host::displacements::Displacements;
+use leasehold_node_core::lease::report::Fact;
 use leasehold_raft::state::EventKind;
 
 use super::Inputs;

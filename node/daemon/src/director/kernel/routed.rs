@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use leasehold_dataplane::plan::Binding;
 use leasehold_model::Zoned;
-use leasehold_node_core::member::Desired;
+use leasehold_node_core::lease::member::Desired;
 
 use super::KernelThread;
 

@@ -10,8 +10,8 @@ use leasehold_dataplane::macvlan::Macvlans;
 use leasehold_dataplane::plan::{Routing, local_networks, routing_diff};
 use leasehold_dataplane::route::{Refused, Routes};
 use leasehold_dataplane::{DataplaneError, Kernel};
-use leasehold_node_core::member::Desired;
-use leasehold_node_core::serving::{Serving, Step};
+use leasehold_node_core::host::serving::{Serving, Step};
+use leasehold_node_core::lease::member::Desired;
 
 use super::subnet_routes::SubnetRoutes;
 

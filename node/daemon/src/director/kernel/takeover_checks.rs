@@ -9,7 +9,7 @@ use leasehold_dataplane::links::Link;
 use leasehold_dataplane::plan::Binding;
 use leasehold_dataplane::sysctl;
 use leasehold_model::{Problem, Zoned};
-use leasehold_node_core::member::Desired;
+use leasehold_node_core::lease::member::Desired;
 use tokio::sync::{mpsc, watch};
 
 /// The VIPs that another node's fence blocks on this machine, each with a message for the operator.

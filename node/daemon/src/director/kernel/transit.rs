@@ -9,9 +9,9 @@ use std::net::IpAddr;
 use leasehold_dataplane::DataplaneError;
 use leasehold_dataplane::fence::VipInterface;
 use leasehold_model::{Config, Dataplane, ServiceMatch, Zoned};
-use leasehold_node_core::report::Fact;
-use leasehold_node_core::serving::Pass;
-use leasehold_node_core::timers::ERASED_MARK_LASTS;
+use leasehold_node_core::host::serving::Pass;
+use leasehold_node_core::lease::report::Fact;
+use leasehold_node_core::placement::timers::ERASED_MARK_LASTS;
 
 use super::KernelThread;
 

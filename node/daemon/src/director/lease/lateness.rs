@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_model::BootNanos;
-use leasehold_node_core::status::{self, Bucket};
+use leasehold_node_core::observability::status::{self, Bucket};
 
 /// The upper bounds of the histogram's buckets, in microseconds. One more bucket counts all later
 /// wake-ups.

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use leasehold_dataplane::fence::{FenceError, Gate, boot_now};
 use leasehold_model::{BootNanos, GroupId};
-use leasehold_node_core::member::{
+use leasehold_node_core::lease::member::{
     Desired, Fencing, Handover, KernelCommand, Member, OpenLease, OpenLeases, Settings,
 };
 use leasehold_node_lease::holding::{self, Host, Inputs};

@@ -7,7 +7,7 @@ use leasehold_dataplane::checker::Health;
 use leasehold_dataplane::links;
 use leasehold_dataplane::plan::Macvlan;
 use leasehold_model::{Code, Config, Eligibility};
-use leasehold_node_core::migration::{CheckedConfig, Inspection};
+use leasehold_node_core::changes::migration::{CheckedConfig, Inspection};
 use leasehold_raft::state::State;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;

@@ -10,8 +10,8 @@ use leasehold_dataplane::ipvs::{self, Ipvs};
 use leasehold_dataplane::links;
 use leasehold_dataplane::service::Key;
 use leasehold_model::Config;
-use leasehold_node_core::migration::Keepalived;
-use leasehold_node_core::timers::SYSTEMCTL_WITHIN;
+use leasehold_node_core::changes::migration::Keepalived;
+use leasehold_node_core::placement::timers::SYSTEMCTL_WITHIN;
 use tokio::process::Command;
 use tokio::time::timeout;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use leasehold_node_core::notify::{Kind, State, Transition};
+use leasehold_node_core::host::notify::{Kind, State, Transition};
 
 static FAILURES: [AtomicU64; Sink::ALL.len()] = [const { AtomicU64::new(0) }; _];
 

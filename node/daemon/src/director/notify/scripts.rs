@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use leasehold_dataplane::checker::Subject;
 use leasehold_model::Alerts;
-use leasehold_node_core::notify::State;
+use leasehold_node_core::host::notify::State;
 use tokio::sync::Semaphore;
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::Instant;

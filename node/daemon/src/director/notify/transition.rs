@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use leasehold_model::{Alerts, Config, Instance, Notify};
-use leasehold_node_core::notify::{Kind, State, Transition};
+use leasehold_node_core::host::notify::{Kind, State, Transition};
 use leasehold_raft::state::State as Cluster;
 use serde::Serialize;
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{Config, Notify, Script};
-use leasehold_node_core::report::Fact;
+use leasehold_node_core::lease::report::Fact;
 use leasehold_raft::clock::unix_ms;
 use tokio::sync::watch;
 use tokio::time::sleep;

@@ -10,7 +10,7 @@ use leasehold_dataplane::firewall::{
 use leasehold_dataplane::service::{Key, Service};
 use leasehold_dataplane::{IpvsSysctl, sysctl};
 use leasehold_model::{Config, Family, GroupId, Problem, Protocol, VirtualServer};
-use leasehold_node_core::timers::SETTINGS_POLL_INTERVAL;
+use leasehold_node_core::placement::timers::SETTINGS_POLL_INTERVAL;
 use leasehold_raft::state::State;
 
 #[derive(Debug, Default)]

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use leasehold_model::{Config, Forward, GroupId, RealServer, VirtualServer};
-use leasehold_node_core::timers::PREFLIGHT_CHECK_WITHIN;
+use leasehold_node_core::placement::timers::PREFLIGHT_CHECK_WITHIN;
 use leasehold_raft::state::State;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;

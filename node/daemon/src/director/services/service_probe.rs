@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use leasehold_dataplane::probe_services;
 use leasehold_dataplane::service::{self, Health, Key, Service, Table};
 use leasehold_model::{Config, Family, Forward, GroupId, Overrides, Protocol, Revision};
-use leasehold_node_core::timers::SERVICE_PROBE_INTERVAL;
+use leasehold_node_core::placement::timers::SERVICE_PROBE_INTERVAL;
 use leasehold_raft::state::State;
 
 /// During a burst of changes, searching for new kinds of service uses about `1 / SEARCH_SHARE` of

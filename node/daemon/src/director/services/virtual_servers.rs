@@ -15,8 +15,8 @@ use leasehold_dataplane::{
 use leasehold_model::{
     Config, Dataplane, GroupId, NodeId, Problem, VirtualServer, overridden_since,
 };
-use leasehold_node_core::member::{Desired, synced_groups};
-use leasehold_node_core::report::ServiceFailures;
+use leasehold_node_core::lease::member::{Desired, synced_groups};
+use leasehold_node_core::lease::report::ServiceFailures;
 use leasehold_raft::state::State;
 use tokio::sync::watch;
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_node_core::last_result::{LastResult, ResultKind};
-use leasehold_node_core::tracking::ItemState;
+use leasehold_node_core::host::tracking::ItemState;
+use leasehold_node_core::observability::last_result::{LastResult, ResultKind};
 
 use super::Tracker;
 

@@ -25,13 +25,13 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{
     BootNanos, Code, Config, Epoch, GroupId, NodeId, Revision, TrackFile, TrackProcess, Tracking,
 };
-use leasehold_node_core::carry_over::carry_over;
-use leasehold_node_core::migration::CheckedConfig;
-use leasehold_node_core::plan::changes_tracking;
-use leasehold_node_core::report::Fact;
-use leasehold_node_core::tracking::{
+use leasehold_node_core::changes::carry_over::carry_over;
+use leasehold_node_core::changes::migration::CheckedConfig;
+use leasehold_node_core::changes::plan::changes_tracking;
+use leasehold_node_core::host::tracking::{
     Facts, ItemState, ProcessName, Quorum, Verdict, evaluate, tracked_items,
 };
+use leasehold_node_core::lease::report::Fact;
 use leasehold_node_lease::ReportSender;
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::clock::unix_ms;

@@ -6,8 +6,8 @@ use std::path::Path;
 use futures::future::join_all;
 use leasehold_dataplane::Sources;
 use leasehold_model::{Config, TrackEndpoint, TrackProcess};
-use leasehold_node_core::timers::{PREFLIGHT_CHECK_WITHIN, PREFLIGHT_FILES_WITHIN};
-use leasehold_node_core::tracking::{Facts, ItemState, ProcessName, tracked_items};
+use leasehold_node_core::host::tracking::{Facts, ItemState, ProcessName, tracked_items};
+use leasehold_node_core::placement::timers::{PREFLIGHT_CHECK_WITHIN, PREFLIGHT_FILES_WITHIN};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 

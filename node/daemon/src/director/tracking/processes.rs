@@ -9,7 +9,7 @@ use std::io::Read;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_node_core::tracking::ProcessName;
+use leasehold_node_core::host::tracking::ProcessName;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, Config, ScriptResult, TrackScript, Tracking};
-use leasehold_node_core::last_result::{LastResult, ResultKind};
-use leasehold_node_core::tracking::{ItemState, Steadiness, Streak};
+use leasehold_node_core::host::tracking::{ItemState, Steadiness, Streak};
+use leasehold_node_core::observability::last_result::{LastResult, ResultKind};
 use leasehold_raft::clock::unix_ms;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::AbortHandle;

@@ -1,5 +1,5 @@
 //! Probes the VIPs of free instances that yield, when their
-//! [`ForeignUse`](leasehold_node_core::yielding::ForeignUse) asks for it.
+//! [`ForeignUse`](leasehold_node_core::host::yielding::ForeignUse) asks for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -8,8 +8,8 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::pace::Purpose;
 use leasehold_dataplane::probe::{self, Pacing};
 use leasehold_model::BootNanos;
-use leasehold_node_core::plan::LinkVips;
-use leasehold_node_core::timers::YIELD_REPLY_WITHIN;
+use leasehold_node_core::changes::plan::LinkVips;
+use leasehold_node_core::placement::timers::YIELD_REPLY_WITHIN;
 
 use super::VrrpThread;
 

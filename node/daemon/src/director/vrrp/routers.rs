@@ -10,7 +10,7 @@ use leasehold_dataplane::vrrp::wire::{
 };
 use leasehold_dataplane::vrrp::{Transmitter, VrrpError};
 use leasehold_model::{BootNanos, Epoch, Family, GroupId};
-use leasehold_node_core::yielding::{Claim, ClaimedVips, ForeignUse};
+use leasehold_node_core::host::yielding::{Claim, ClaimedVips, ForeignUse};
 
 use super::probes::Round;
 use crate::director::adverts::AdvertParams;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use futures::{FutureExt, TryFutureExt};
 use leasehold_model::NodeId;
-use leasehold_node_core::spare_vote::Record;
+use leasehold_node_core::quorum::spare_vote::Record;
 use leasehold_node_lease::spare_vote::{Arbiter, Call};
 use tokio::sync::Semaphore;
 

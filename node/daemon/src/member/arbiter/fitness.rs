@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use futures::future::{join, join_all};
 use leasehold_model::NodeId;
 use leasehold_node_config::cluster_file::ArbiterSetting;
-use leasehold_node_core::arbiter::Fault;
-use leasehold_node_core::spare_vote::{Record, UNOPENED};
-use leasehold_node_core::timers::SLOW_ARBITER_CALL_WITHIN;
+use leasehold_node_core::placement::timers::SLOW_ARBITER_CALL_WITHIN;
+use leasehold_node_core::quorum::arbiter::Fault;
+use leasehold_node_core::quorum::spare_vote::{Record, UNOPENED};
 use leasehold_node_lease::spare_vote::{Arbiter, Call, within};
 
 use super::command::Command;

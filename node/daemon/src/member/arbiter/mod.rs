@@ -13,7 +13,7 @@ use std::sync::Arc;
 use leasehold_dataplane::Sources;
 use leasehold_model::NodeId;
 use leasehold_node_config::cluster_file::ArbiterSetting;
-use leasehold_node_core::spare_vote::Record;
+use leasehold_node_core::quorum::spare_vote::Record;
 pub use leasehold_node_lease::spare_vote::{Arbiter, within};
 use tokio::runtime::Handle;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use leasehold_model::NodeId;
-use leasehold_node_core::spare_vote::Record;
+use leasehold_node_core::quorum::spare_vote::Record;
 use leasehold_node_lease::spare_vote::{Arbiter, Call};
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;

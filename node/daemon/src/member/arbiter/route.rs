@@ -6,8 +6,8 @@ use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::route_lookup::gateway_to;
 use leasehold_model::Config;
 use leasehold_node_config::cluster_file::ArbiterSetting;
-use leasehold_node_core::arbiter::{Fault, Route};
-use leasehold_node_core::timers::ARBITER_CALL_WITHIN;
+use leasehold_node_core::placement::timers::ARBITER_CALL_WITHIN;
+use leasehold_node_core::quorum::arbiter::{Fault, Route};
 use tokio::net::{ToSocketAddrs, lookup_host};
 use tokio::time::timeout;
 

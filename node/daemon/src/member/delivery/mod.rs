@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use leasehold_model::{Alerts, Backoff, SecretUrl};
-use leasehold_node_core::alerts::webhook_name;
-use leasehold_node_core::report::Fact;
+use leasehold_node_core::lease::report::Fact;
+use leasehold_node_core::observability::alerts::webhook_name;
 use leasehold_node_lease::ReportSender;
 use tokio::sync::watch;
 

@@ -4,7 +4,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use leasehold_model::HealthVerdict;
-use leasehold_node_core::alerts::{Message, PostFormat};
+use leasehold_node_core::observability::alerts::{Message, PostFormat};
 use leasehold_raft::clock::unix_ms;
 use serde_json::{Value, json};
 

@@ -1,4 +1,4 @@
-//! The task that raises, delivers and records [alerts](leasehold_node_core::alerts).
+//! The task that raises, delivers and records [alerts](leasehold_node_core::observability::alerts).
 
 mod formats;
 mod send;
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use leasehold_node_core::alerts::{
+use leasehold_node_core::observability::alerts::{
     Attempt, Channel, FaultWatch, Message, Observation, Schedule, is_sender,
 };
 use leasehold_raft::clock::{boot_now, unix_ms};

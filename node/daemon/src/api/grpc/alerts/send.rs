@@ -3,7 +3,9 @@
 use anyhow::{Context, anyhow, ensure};
 use futures::future::join_all;
 use leasehold_model::{Global, NodeId};
-use leasehold_node_core::alerts::{Attempt, Candidate, Channel, Message, candidates};
+use leasehold_node_core::observability::alerts::{
+    Attempt, Candidate, Channel, Message, candidates,
+};
 use leasehold_proto::control::{AlertResult, SendAlertRequest, TestAlertsResponse};
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::state::Member;

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{Config, Revision};
-use leasehold_node_core::cluster_file::Settings;
+use leasehold_node_core::changes::cluster_file::Settings;
 use leasehold_proto::control::ApplyResponse;
 use leasehold_raft::state::{Command, MigrationChange};
 use tonic::Status;

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use leasehold_model::{Config, Revision};
-use leasehold_node_core::cluster_file::Settings;
-use leasehold_node_core::plan;
+use leasehold_node_core::changes::cluster_file::Settings;
+use leasehold_node_core::changes::plan;
 use leasehold_proto::control::ApplyResponse;
 use leasehold_raft::node::Proposed;
 use leasehold_raft::state::{Command, Note, Outcome, State, is_small};

@@ -6,9 +6,11 @@ use std::collections::BTreeMap;
 use anyhow::{Context, anyhow, ensure};
 use futures::future::join_all;
 use leasehold_model::{NodeId, Role};
-use leasehold_node_core::migration::{CheckedConfig, Inspection, Inspections, Report, judge};
-use leasehold_node_core::timers::{PREFLIGHT_CHECK_WITHIN, PREFLIGHT_WITHIN};
-use leasehold_node_core::tracking::tracked_items;
+use leasehold_node_core::changes::migration::{
+    CheckedConfig, Inspection, Inspections, Report, judge,
+};
+use leasehold_node_core::host::tracking::tracked_items;
+use leasehold_node_core::placement::timers::{PREFLIGHT_CHECK_WITHIN, PREFLIGHT_WITHIN};
 use leasehold_proto::control::migrate_request::Action;
 use leasehold_proto::control::{
     InspectHostRequest, InspectHostResponse, MigrateRequest, MigrateResponse,

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use leasehold_model::{Config, NodeId, Revision};
-use leasehold_node_core::leader::{PlacementInput, Reports};
-use leasehold_node_core::plan::{self, AllFindings, ClusterView, Judgement, Transition};
-use leasehold_node_core::timers::CHECKED_WITHIN;
+use leasehold_node_core::changes::plan::{self, AllFindings, ClusterView, Judgement, Transition};
+use leasehold_node_core::lease::leader::{PlacementInput, Reports};
+use leasehold_node_core::placement::timers::CHECKED_WITHIN;
 use leasehold_node_lease::governor::KeepLeading;
 use leasehold_proto::control::{ApplyResponse, PreflightResult};
 use leasehold_raft::clock::unix_ms;

@@ -2,7 +2,7 @@
 
 use leasehold_model::Role;
 use leasehold_node_config::cluster_file::{ClusterSection, QuorumSetting};
-use leasehold_node_core::cluster_file::{Settings, TimingSetting};
+use leasehold_node_core::changes::cluster_file::{Settings, TimingSetting};
 use leasehold_raft::state::Command;
 use tonic::Status;
 

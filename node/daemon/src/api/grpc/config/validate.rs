@@ -2,7 +2,7 @@
 
 use leasehold_model::{Config, Role};
 use leasehold_node_config::{Diagnostic, document};
-use leasehold_node_core::migration;
+use leasehold_node_core::changes::migration;
 use leasehold_raft::state::{MESSAGE_MAX, State};
 use tonic::Status;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{Config, Revision};
-use leasehold_node_core::plan::{self, What};
+use leasehold_node_core::changes::plan::{self, What};
 use leasehold_proto::control::changed::Item;
 use leasehold_proto::control::{self, Changed, WatchResponse, watch_response};
 use leasehold_raft::state::State;

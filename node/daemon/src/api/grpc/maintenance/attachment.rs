@@ -1,7 +1,7 @@
 //! Waits for a cloud provider to attach the addresses of instances that have moved.
 
 use leasehold_model::{Code, GroupId};
-use leasehold_node_core::cluster_health::LeaderFindings;
+use leasehold_node_core::observability::cluster_health::LeaderFindings;
 use leasehold_raft::state::State;
 use tonic::Status;
 

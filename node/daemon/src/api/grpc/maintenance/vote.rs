@@ -1,6 +1,6 @@
 //! Waits for a single vote, as in a pair, to follow the VIPs.
 
-use leasehold_node_core::votes::{share_a_vote, wanted_voters};
+use leasehold_node_core::quorum::votes::{share_a_vote, wanted_voters};
 use leasehold_node_lease::membership::settle_time;
 use leasehold_raft::state::State;
 use tonic::Status;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_model::NodeId;
 use leasehold_node_config::cluster_file::ListedMember;
-use leasehold_node_core::bootstrap::{HostState, MemberIdentity};
+use leasehold_node_core::quorum::bootstrap::{HostState, MemberIdentity};
 use leasehold_proto::peer::{JoinResponse, Signed};
 use leasehold_raft::identity::{Purpose, SharedSecret, SigningRequest};
 use leasehold_raft::state::{Command, Member};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_model::{NodeId, Role};
-use leasehold_node_core::votes::{can_pass_on_vote, share_a_vote, votes_with_spare};
+use leasehold_node_core::quorum::votes::{can_pass_on_vote, share_a_vote, votes_with_spare};
 use leasehold_node_lease::membership;
 use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::{ChangeMemberRequest, Done};

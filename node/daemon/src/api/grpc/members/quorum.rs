@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_node_core::votes::{PRICE_OF_DYNAMIC, lone_voter, replicas};
+use leasehold_node_core::quorum::votes::{PRICE_OF_DYNAMIC, lone_voter, replicas};
 use leasehold_proto::control::{Done, SetQuorumRequest};
 use leasehold_raft::lease::StandIn;
 use leasehold_raft::state::Command;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use leasehold_dataplane::checker::{Health, suspended};
 use leasehold_model::{RealServer, ServerKey, VirtualServer};
 use leasehold_node_config::document::check_type;
-use leasehold_node_core::status;
+use leasehold_node_core::observability::status;
 use leasehold_raft::state::State;
 
 use super::view::View;

@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::Revision;
-use leasehold_node_core::events::{Filter, Outbox, describe_event, known_events, unseen};
+use leasehold_node_core::observability::events::{
+    Filter, Outbox, describe_event, known_events, unseen,
+};
 use leasehold_proto::control::{EventsRequest, EventsResponse};
 use leasehold_raft::state::{Cause, Event, Move, State};
 use tokio::sync::{mpsc, watch};

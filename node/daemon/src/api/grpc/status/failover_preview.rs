@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use leasehold_node_core::leader::PlacementInput;
+use leasehold_node_core::lease::leader::PlacementInput;
 use leasehold_node_core::placement::FailoverPreview;
 use leasehold_proto::control::{OutlookRequest, OutlookResponse};
 use tonic::{Response, Status};

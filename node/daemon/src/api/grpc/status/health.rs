@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use leasehold_model::{Code, Condition, ForeignMaster, Severity};
-use leasehold_node_core::cluster_health::{
+use leasehold_node_core::changes::migration;
+use leasehold_node_core::lease::leader::{PlacementInput, Reports};
+use leasehold_node_core::observability::cluster_health::{
     ClusterHealth, Collector, ListedCondition, flapping, list_own_report,
 };
-use leasehold_node_core::events::NoQuorum;
-use leasehold_node_core::forks::loss_condition;
-use leasehold_node_core::leader::{PlacementInput, Reports};
+use leasehold_node_core::observability::events::NoQuorum;
 use leasehold_node_core::placement::FailoverPreview;
-use leasehold_node_core::timers::JOINS_WITHIN;
-use leasehold_node_core::{migration, votes};
+use leasehold_node_core::placement::timers::JOINS_WITHIN;
+use leasehold_node_core::quorum::forks::loss_condition;
+use leasehold_node_core::quorum::votes;
 use leasehold_raft::clock::unix_ms;
 
 use super::presence::Presence;

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use leasehold_model::{GroupId, Instance, NodeId};
-use leasehold_node_core::cluster_health::is_joining;
-use leasehold_node_core::events::{NoQuorum, Voters};
-use leasehold_node_core::leader::Reports;
+use leasehold_node_core::lease::leader::Reports;
+use leasehold_node_core::lease::renewals::Liveness;
+use leasehold_node_core::observability::cluster_health::is_joining;
+use leasehold_node_core::observability::events::{NoQuorum, Voters};
 use leasehold_node_core::placement::{FailoverPreview, Successor};
-use leasehold_node_core::renewals::Liveness;
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::state::{Absence, EVENTS, Lease, Member, State};
 

@@ -1,6 +1,6 @@
 //! Logs the state on SIGUSR1 and SIGUSR2, the signals at which keepalived dumps its own.
 
-use leasehold_node_core::status::Status;
+use leasehold_node_core::observability::status::Status;
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::api::grpc::control::ControlService;

@@ -9,9 +9,11 @@ use leasehold_model::{
     Config, Down, Forward, RealName, RealServer, ServerKey, Service, TunnelKind, VipIndex,
     VirtualServer,
 };
+use leasehold_node_core::observability::real_servers::{
+    DirectorReport, RealServerHealth, UNPROVEN, health_of,
+};
+use leasehold_node_core::observability::status::{self, FailedCheck, SorryServer};
 use leasehold_node_core::placement::FailoverPreview;
-use leasehold_node_core::real_servers::{DirectorReport, RealServerHealth, UNPROVEN, health_of};
-use leasehold_node_core::status::{self, FailedCheck, SorryServer};
 use leasehold_raft::state::State;
 use serde::{Serialize, Serializer};
 

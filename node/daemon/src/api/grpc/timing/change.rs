@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_node_core::timing_measurement::{MEASURE_EVERY, TimingMeasurement, Tuner};
+use leasehold_node_core::changes::timing_measurement::{MEASURE_EVERY, TimingMeasurement, Tuner};
 use leasehold_proto::control::{Done, SetTimingRequest};
 use leasehold_raft::lease::{Timing, UnknownProfile};
 use leasehold_raft::state::{Command, State, TimingSource};

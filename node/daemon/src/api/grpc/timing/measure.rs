@@ -5,7 +5,9 @@ use std::time::{Duration, Instant};
 
 use futures::future::{join, join_all};
 use leasehold_model::NodeId;
-use leasehold_node_core::timing_measurement::{DiskTest, MemberMeasurement, TimingMeasurement};
+use leasehold_node_core::changes::timing_measurement::{
+    DiskTest, MemberMeasurement, TimingMeasurement,
+};
 use leasehold_proto::control::{SurveyRequest, SurveyResponse};
 use leasehold_raft::clock::boot_now;
 use leasehold_raft::state::Member;

@@ -10,7 +10,7 @@ use hyper::{Request, StatusCode, header};
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::frame::Mac;
 use leasehold_model::{BootNanos, CloudUrls, Problem};
-use leasehold_node_core::serving::attachment::Fault;
+use leasehold_node_core::host::serving::attachment::Fault;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use roxmltree::{Document, Node};
 use serde_json::Value;

@@ -8,8 +8,8 @@ use std::net::IpAddr;
 use anyhow::{Context, ensure};
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{AwsSettings, BootNanos, Network, Problem};
-use leasehold_node_core::serving::attachment::{Location, Outcome};
-use leasehold_node_core::timers::{CLOUD_CONFIRMS_WITHIN, CLOUD_DOUBT_LASTS};
+use leasehold_node_core::host::serving::attachment::{Location, Outcome};
+use leasehold_node_core::placement::timers::{CLOUD_CONFIRMS_WITHIN, CLOUD_DOUBT_LASTS};
 use roxmltree::Node;
 
 use super::http::Client;

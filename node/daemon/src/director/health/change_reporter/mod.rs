@@ -7,7 +7,7 @@ use leasehold_dataplane::checker::{
     Cause, Event, Facts, Health, Name, RealServerState, Reporter, Subject, served,
 };
 use leasehold_model::{Config, Epoch, GroupId, Overrides, RealName, RealServer, VirtualServer};
-use leasehold_node_core::member::OpenLeases;
+use leasehold_node_core::lease::member::OpenLeases;
 
 use super::summary::Reasons;
 use crate::director::notify::{ServerChange, ServerChangeSender};

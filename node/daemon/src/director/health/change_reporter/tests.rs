@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use leasehold_dataplane::checker::{Finding, Verdict};
 use leasehold_model::{BootNanos, Instance, Protocol, Scope, Service, Vip};
-use leasehold_node_core::member::OpenLease;
+use leasehold_node_core::lease::member::OpenLease;
 
 use super::*;
 use crate::director::notify::{ServerChanges, server_changes};

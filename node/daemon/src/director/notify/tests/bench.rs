@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{Alerts, Epoch, Notify, Script};
-use leasehold_node_core::notify::{Kind, State, Transition};
+use leasehold_node_core::host::notify::{Kind, State, Transition};
 use nix::unistd::{Uid, User, geteuid};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::net::unix::pipe::{OpenOptions, Receiver};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{Alerts, Config, Global, Instance, Notify, Script};
-use leasehold_node_core::notify::State;
+use leasehold_node_core::host::notify::State;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;

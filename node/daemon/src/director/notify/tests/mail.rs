@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_model::{Alerts, Global, Notify, SmtpServer};
-use leasehold_node_core::notify::{Kind, State};
+use leasehold_node_core::host::notify::{Kind, State};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;

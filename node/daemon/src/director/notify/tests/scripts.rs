@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_model::{Alerts, Notify};
-use leasehold_node_core::notify::{Kind, State};
+use leasehold_node_core::host::notify::{Kind, State};
 use tokio::sync::Semaphore;
 
 use super::bench::{LONG, Sink, change, notification, open_folder, shell, user};

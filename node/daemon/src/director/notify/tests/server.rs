@@ -8,7 +8,7 @@ use leasehold_model::{
     Alerts, Config, Epoch, Family, Fwmark, Global, Instance, Notify, Protocol, RealServer, Script,
     Service, SmtpServer, VirtualServer,
 };
-use leasehold_node_core::notify::State;
+use leasehold_node_core::host::notify::State;
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use leasehold_dataplane::checker;
 use leasehold_model::{BootNanos, Cause, Config, Eligibility, Epoch, GroupId, Instance, Notify};
-use leasehold_node_core::member::{OpenLease, OpenLeases};
+use leasehold_node_core::lease::member::{OpenLease, OpenLeases};
 use leasehold_raft::state::{Lease, State};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;

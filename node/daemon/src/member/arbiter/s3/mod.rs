@@ -17,7 +17,7 @@ use hyper::{Request, StatusCode, header};
 use leasehold_dataplane::Sources;
 use leasehold_model::NodeId;
 use leasehold_node_config::cluster_file::S3Setting;
-use leasehold_node_core::spare_vote::Record;
+use leasehold_node_core::quorum::spare_vote::Record;
 use leasehold_node_lease::spare_vote::{Arbiter, Call};
 
 use super::{describe, hex, parse_record};

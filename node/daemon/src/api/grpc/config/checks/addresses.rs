@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use leasehold_model::{Config, Eligibility, Instance, NodeId};
-use leasehold_node_core::member::yields;
+use leasehold_node_core::lease::member::yields;
 use leasehold_raft::state::State;
 use tokio::net::lookup_host;
 

@@ -2,7 +2,7 @@
 
 use leasehold_model::{Config, Dataplane, Role};
 use leasehold_node_config::document;
-use leasehold_node_core::leader::Reports;
+use leasehold_node_core::lease::leader::Reports;
 use leasehold_raft::state::State;
 
 /// The part of the error message between the director's name and the list of settings. The command

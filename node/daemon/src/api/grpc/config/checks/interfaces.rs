@@ -1,8 +1,8 @@
 //! Compares the interfaces of a configuration with those that the directors report.
 
 use leasehold_model::{Config, Eligibility, Instance, NodeId, Role};
+use leasehold_node_core::changes::plan::missing_interfaces;
 use leasehold_node_core::placement::{shared_on_link, wire_of};
-use leasehold_node_core::plan::missing_interfaces;
 use leasehold_raft::state::State;
 
 /// Returns one warning for each missing interface. A missing interface is not an error, because it

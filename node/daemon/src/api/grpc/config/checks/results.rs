@@ -2,9 +2,9 @@
 //! cluster serves, and virtual servers that can't be served.
 
 use leasehold_model::{Code, Config, Eligibility, Revision};
-use leasehold_node_core::cluster_health::{Collector, ListedCondition};
+use leasehold_node_core::observability::cluster_health::{Collector, ListedCondition};
+use leasehold_node_core::placement::timers::CHECKED_WITHIN;
 use leasehold_node_core::placement::vips_in_use;
-use leasehold_node_core::timers::CHECKED_WITHIN;
 use tokio::time::Instant;
 
 use crate::api::grpc::control::ControlService;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail, ensure};
 use leasehold_model::{Code, Condition, Problem, Revision, Severity};
-use leasehold_node_core::cluster_file::Comparison;
-use leasehold_node_core::report::Fact;
+use leasehold_node_core::changes::cluster_file::Comparison;
+use leasehold_node_core::lease::report::Fact;
 use leasehold_node_lease::ReportSender;
 use leasehold_raft::state::State;
 use tokio::time::{Instant, sleep};

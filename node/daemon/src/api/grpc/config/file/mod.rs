@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use leasehold_model::Revision;
 use leasehold_node_config::cluster_file::ArbiterSetting;
-use leasehold_node_core::cluster_file::{Comparison, Contents, LastMatch, Settings};
+use leasehold_node_core::changes::cluster_file::{Comparison, Contents, LastMatch, Settings};
 use leasehold_proto::control::CompareClusterFileResponse;
 use leasehold_raft::identity::Directory;
 use leasehold_raft::node::RaftNode;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use leasehold_model::Revision;
-use leasehold_node_core::cluster_file::{Comparison, Contents, Settings};
-use leasehold_node_core::plan;
+use leasehold_node_core::changes::cluster_file::{Comparison, Contents, Settings};
+use leasehold_node_core::changes::plan;
 use leasehold_proto::control::ApplyResponse;
 use tokio::signal::unix::{SignalKind, signal};
 use tonic::{Code, Status};

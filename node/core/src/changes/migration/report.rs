@@ -1,0 +1,177 @@
+//! What `leasehold migrate` and `status` show of a migration.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use leasehold_model::{Code, Condition, NodeId, Role, Severity};
+use leasehold_raft_core::state::{MigrationPhase, State};
+use serde::{Deserialize, Serialize};
+
+use super::{is_disabling, unallowed_scripts};
+use crate::lease::report::OWN_ADDRESSES_MAX;
+use crate::observability::cluster_health::Collector;
+use crate::placement::Director;
+
+/// The output of `leasehold migrate status --json`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Report {
+    pub phase: Phase,
+    /// The directors on which the phase has yet to end.
+    pub waiting_for: Vec<String>,
+    /// The backups for which the switch does not wait, because they see no keepalived.
+    pub unseen: Vec<String>,
+    /// Why the latest switch was given up.
+    pub failure: Option<String>,
+    /// The command lines of the checks that are not allowed yet.
+    pub scripts: BTreeSet<String>,
+    /// This and the following fields are set only when a rehearsal is [judged](super::judge).
+    pub passes: bool,
+    pub groups: Vec<RehearsedGroup>,
+    /// What rules the switch out.
+    pub problems: Vec<String>,
+    /// What rules it out unless the operator knows that keepalived finds the same.
+    pub failing_checks: Vec<String>,
+    pub differences: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Phase {
+    #[default]
+    None,
+    Rehearsal,
+    Switch,
+    Restore,
+    Takeover,
+    Done,
+}
+
+/// A sync group or a lone instance.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RehearsedGroup {
+    pub name: String,
+    pub vips: Vec<IpAddr>,
+    /// The director that has the VIPs now.
+    pub keepalived: Option<String>,
+    /// The director that would hold them.
+    pub leasehold: Option<String>,
+}
+
+impl Report {
+    /// What the log alone shows.
+    #[must_use]
+    pub fn of(state: &State) -> Self {
+        let Some(migration) = &state.migration else { return Self::default() };
+        let mut unseen = Vec::new();
+        let (phase, waiting_for) = match &migration.phase {
+            MigrationPhase::Rehearsal => (Phase::Rehearsal, Vec::new()),
+            MigrationPhase::Cancelled => (Phase::None, Vec::new()),
+            MigrationPhase::Switch(switch) => {
+                let is_hidden =
+                    |node: &NodeId| !switch.plan.running.contains(node) && !switch.is_master(*node);
+                unseen = names(state, &switch.stages.keys().copied().filter(is_hidden).collect());
+                let due =
+                    if is_disabling(switch) { switch.plan.running.clone() } else { switch.due() };
+                (Phase::Switch, names(state, &due))
+            }
+            MigrationPhase::Restore(waiting) => (Phase::Restore, names(state, waiting)),
+            MigrationPhase::Takeover(waiting) => (Phase::Takeover, names(state, waiting)),
+            MigrationPhase::Done => (Phase::Done, Vec::new()),
+        };
+        let (failure, scripts) = (migration.failure.clone(), unallowed_scripts(state));
+        Self { phase, waiting_for, unseen, failure, scripts, ..Self::default() }
+    }
+
+    /// The first reason against the switch.
+    #[must_use]
+    pub fn refusal(&self, ignores_failing_checks: bool) -> Option<String> {
+        if !self.scripts.is_empty() {
+            return Some("the checks' scripts have not run; read them, and run `leasehold migrate allow-scripts`".to_owned());
+        }
+        let failing = self.failing_checks.first().filter(|_| !ignores_failing_checks);
+        let failing = failing.map(|why| {
+            format!("{why}; if keepalived finds the same, switch with --ignore-failing-checks")
+        });
+        self.problems.first().cloned().or(failing)
+    }
+
+    /// The phase, on one line.
+    #[must_use]
+    pub fn summary(&self) -> String {
+        let waiting = self.waiting_for.join(" and ");
+        match self.phase {
+            Phase::None => "no migration is under way".to_owned(),
+            Phase::Rehearsal => {
+                "this is a rehearsal: the directors run the checks, and leave the VIPs to keepalived"
+                    .to_owned()
+            }
+            Phase::Switch => format!("the switch waits for keepalived to stop on {waiting}"),
+            Phase::Restore => {
+                format!("the switch was given up, and keepalived has yet to start on {waiting}")
+            }
+            Phase::Takeover => format!("Leasehold is taking over on {waiting}"),
+            Phase::Done => "Leasehold has taken over from keepalived".to_owned(),
+        }
+    }
+}
+
+/// The condition of a cluster that has yet to take over.
+#[must_use]
+pub fn condition(state: &State) -> Option<Condition> {
+    let report = Report::of(state);
+    let condition = Condition::new(Code::Migration, report.summary());
+    match report.phase {
+        Phase::None | Phase::Takeover | Phase::Done => None,
+        Phase::Rehearsal => Some(condition),
+        Phase::Switch => Some(
+            condition
+                .with_severity(Severity::Warning)
+                .with_remedy("stop it there, or run `leasehold migrate cancel`"),
+        ),
+        Phase::Restore => Some(
+            condition
+                .with_severity(Severity::Warning)
+                .with_remedy("run `systemctl enable --now keepalived` there"),
+        ),
+    }
+}
+
+/// Adds the rehearsed instances that keepalived has on no director, as far as the reports show that.
+pub(crate) fn add_unserved<'a>(
+    state: &'a State,
+    directors: &[Director<'_>],
+    found: &mut Collector<'a>,
+) {
+    if !state.is_rehearsing() {
+        return;
+    }
+    let mut bound: BTreeSet<IpAddr> = BTreeSet::new();
+    for director in directors.iter().filter(|member| member.role == Role::Director) {
+        let addresses = director.report.map(|report| &report.own_addresses);
+        let Some(all) = addresses.filter(|all| (1..OWN_ADDRESSES_MAX).contains(&all.len())) else {
+            return;
+        };
+        bound.extend(all);
+    }
+    for (name, instance) in &state.config.instances {
+        let mut vips = instance.vips().filter(|vip| is_reported(vip.address)).peekable();
+        if vips.peek().is_some() && vips.all(|vip| !bound.contains(&vip.address)) {
+            let condition =
+                Condition::new(Code::InstanceUnserved, "keepalived has it on no director")
+                    .with_remedy("start keepalived, or run `leasehold migrate switch`");
+            found.add(None, [name.as_str()], condition);
+        }
+    }
+}
+
+fn is_reported(address: IpAddr) -> bool {
+    match address {
+        IpAddr::V4(address) => !address.is_link_local(),
+        IpAddr::V6(address) => !address.is_unicast_link_local(),
+    }
+}
+
+pub(super) fn names(state: &State, nodes: &BTreeSet<NodeId>) -> Vec<String> {
+    nodes.iter().map(|node| state.name_of(*node)).collect()
+}

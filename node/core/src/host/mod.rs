@@ -1,0 +1,15 @@
+//! What a member does on its own host: it serves VIPs, watches its network and its services, and
+//! runs notifications.
+
+pub mod catch_up;
+pub mod client_probes;
+pub mod departures;
+pub mod displacements;
+pub mod gateways;
+pub mod hello;
+pub mod notify;
+pub mod other_clusters;
+pub mod sent_probes;
+pub mod serving;
+pub mod tracking;
+pub mod yielding;

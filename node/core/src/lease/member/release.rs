@@ -1,0 +1,62 @@
+//! Sends a release once the lease's addresses have stopped serving.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use leasehold_model::{BootNanos, Cause, Epoch, GroupId};
+
+use super::{KernelCommand, Member, MemberCommand, OpenLease};
+use crate::lease::leader::Leases;
+
+/// The longest time that a release waits for connection sync. The wait is also limited to half a
+/// ttl.
+const HANDOVER_MAX: Duration = Duration::from_secs(1);
+
+impl Member {
+    /// Delays the release until the connections are sent. The VIP is down meanwhile, so the wait is
+    /// short and ends by the lease's deadline.
+    ///
+    /// A share does not wait, because it has no successor. A yielded lease does not wait either,
+    /// because its successor already serves.
+    pub(super) fn expect_handover(&mut self, group: GroupId, lease: OpenLease, now: BootNanos) {
+        if self.state.config.global.lvs_sync_daemon.is_some()
+            && self.state.owner(group).is_none()
+            && self.causes.get(&(group, lease.epoch)) != Some(&Cause::Yielded)
+        {
+            let until = lease.until.min(now.after(HANDOVER_MAX.min(self.timing().ttl / 2)));
+            self.handovers.expect((group, lease.epoch), until);
+        }
+    }
+
+    /// Releases the leases that were closed by a [`Desired`](super::Desired) up to the serial
+    /// `in_effect`.
+    pub(super) fn release_closed(&mut self, in_effect: u64, now: BootNanos) {
+        let mut closed = self.pending_releases.take(in_effect);
+        if let Some(handover) = self.handovers.hold_back(&mut closed, &self.state) {
+            self.kernel(KernelCommand::HandOver(handover));
+        }
+        closed.extend(self.handovers.finish(now));
+        let mut by_cause: BTreeMap<Cause, Leases> = BTreeMap::new();
+        for lease in closed {
+            by_cause.entry(self.cause_of_release(lease)).or_default().push(lease);
+        }
+        let together = if self.state.common_format() > 1 { usize::MAX } else { 1 };
+        for (cause, leases) in by_cause {
+            let release = |leases: &[_]| MemberCommand::Release { leases: leases.to_vec(), cause };
+            self.commands.extend(leases.chunks(together).map(release));
+        }
+    }
+
+    /// The cause to send with a release. This node's own reason comes first. Without one, the cause
+    /// of the requested handover is sent, because the leader may not have applied the handover yet.
+    ///
+    /// `Yielded` is never copied from a handover, because the leader picks no successor for that
+    /// cause.
+    fn cause_of_release(&self, (group, epoch): (GroupId, Epoch)) -> Cause {
+        let asked = self.state.leases.get(&group).filter(|lease| {
+            lease.epoch == epoch && lease.handover.is_some() && lease.cause != Cause::Yielded
+        });
+        let own = self.causes.get(&(group, epoch)).copied();
+        own.or(asked.map(|lease| lease.cause)).unwrap_or(Cause::Stopped)
+    }
+}

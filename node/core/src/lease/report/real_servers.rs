@@ -1,0 +1,230 @@
+//! Summarizes a director's health checks: which real servers are down, and which instances have a
+//! virtual server with too few of them. The size of the summary is bounded.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_dataplane_core::service::Health;
+use leasehold_model::{
+    BootNanos, Check, Code, Condition, Config, Down, RealName, ServerKey, Severity, VirtualServer,
+};
+
+use super::Fact;
+use crate::observability::real_servers::UNPROVEN;
+use crate::placement::timers::CHECKED_WITHIN;
+
+#[derive(Debug, Default)]
+pub struct RealServerSummary {
+    health: Health,
+    config: Arc<Config>,
+    /// The virtual servers that have a real server down, or no quorum.
+    degraded: BTreeSet<ServerKey>,
+    /// The virtual servers without a quorum. Each has the time by which the other directors will
+    /// have found the same, if the real servers are at fault.
+    confirmed_at: BTreeMap<ServerKey, BootNanos>,
+    /// The same for the virtual servers that have just regained their quorum.
+    recovered_at: BTreeMap<ServerKey, BootNanos>,
+}
+
+impl RealServerSummary {
+    /// Summarizes `health`. `why` looks up the reason for a real server's last failure.
+    pub fn handle_health(
+        &mut self,
+        config: Arc<Config>,
+        health: Health,
+        why: impl Fn(&RealName) -> Option<String>,
+        now: BootNanos,
+    ) -> Fact {
+        let changed = health.changed_since(&self.health).chain(config.affected_since(&self.config));
+        self.degraded.extend(changed);
+        self.degraded.retain(|name| {
+            config.virtual_servers.get(name).is_some_and(|server| {
+                !health.has_quorum(server)
+                    || server.real_servers.iter().any(|real| !health.is_up(server, real))
+            })
+        });
+        let excerpt = config.excerpt(&self.degraded);
+        let servers = excerpt.virtual_servers.iter();
+        let short: Vec<_> = servers.filter(|server| !health.has_quorum(server)).collect();
+        let confirmed_at = |server: &&VirtualServer| {
+            let known = self.confirmed_at.get(&server.key()).copied();
+            (server.key(), known.unwrap_or_else(|| now.after(check_cycle(server))))
+        };
+        let confirmed_at = short.iter().map(confirmed_at).collect();
+        for key in std::mem::replace(&mut self.confirmed_at, confirmed_at).into_keys() {
+            let server = config.virtual_servers.get(&key).filter(|server| !server.ha_suspend);
+            self.recovered_at.extend(server.map(|server| (key, now.after(check_cycle(server)))));
+        }
+        self.recovered_at.retain(|key, at| *at > now && !self.confirmed_at.contains_key(key));
+        let fact = Fact::RealServers {
+            down: summary(&excerpt, &health, why),
+            too_few: self.conditions(&config, now),
+        };
+        (self.health, self.config) = (health, config);
+        fact
+    }
+
+    /// When the summary changes although the health does not.
+    #[must_use]
+    pub fn poll_timeout(&self, now: BootNanos) -> Option<BootNanos> {
+        let all = self.confirmed_at.values().chain(self.recovered_at.values());
+        all.copied().filter(|at| *at > now).min()
+    }
+
+    /// For each instance, the condition of the worst of its virtual servers.
+    fn conditions(&self, config: &Config, now: BootNanos) -> BTreeMap<String, Condition> {
+        let (mut all, index) = (BTreeMap::<String, Condition>::new(), OnceCell::new());
+        let keys = self.confirmed_at.keys().chain(self.recovered_at.keys());
+        for server in keys.filter_map(|key| config.virtual_servers.get(key)) {
+            let condition = self.condition(server, now);
+            let instances = index.get_or_init(|| config.vip_index()).of_server(server);
+            for instance in instances.into_iter().filter_map(|(_, name)| name) {
+                if all.get(instance).is_none_or(|known| known.severity < condition.severity) {
+                    all.insert(instance.to_owned(), condition.clone());
+                }
+            }
+        }
+        all
+    }
+
+    fn condition(&self, server: &VirtualServer, now: BootNanos) -> Condition {
+        let Some(confirmed_at) = self.confirmed_at.get(&server.key()) else {
+            let why = format!("{} has enough real servers again", server.name());
+            return Condition::new(Code::RealServersRecovered, why);
+        };
+        let severity = match *confirmed_at <= now {
+            // Only the holder runs the checks, so there is nothing to compare.
+            _ if server.ha_suspend => Severity::Notice,
+            true => Severity::Impaired,
+            false => Severity::Warning,
+        };
+        let why = format!("{} has too few real servers", server.name());
+        Condition::new(Code::TooFewRealServers, why).with_severity(severity)
+    }
+}
+
+/// The longest time that any director needs to notice and report a failure of these real servers.
+fn check_cycle(server: &VirtualServer) -> Duration {
+    let cycle = |check: &Check| {
+        let ms = |ms: u32| Duration::from_millis(ms.into());
+        let attempt = ms(check.connect_timeout_ms);
+        let retries = (attempt + ms(check.delay_before_retry_ms)).saturating_mul(check.retry);
+        (ms(check.delay_loop_ms) + attempt).saturating_add(retries)
+    };
+    let checks = server.real_servers.iter().flat_map(|real| &real.checks);
+    checks.map(cycle).max().unwrap_or_default().saturating_add(CHECKED_WITHIN)
+}
+
+/// Summarizes the real servers that are down. Names the first `Down::NAMED_MAX` in configuration
+/// order, with their reasons from `why`, and only counts the rest.
+fn summary(config: &Config, health: &Health, why: impl Fn(&RealName) -> Option<String>) -> Down {
+    let mut named = BTreeMap::new();
+    let mut unnamed = 0_u32;
+    for server in &config.virtual_servers {
+        for real in server.real_servers.iter().filter(|real| !health.is_up(server, real)) {
+            if named.len() == Down::NAMED_MAX {
+                unnamed = unnamed.saturating_add(1);
+                continue;
+            }
+            let name = RealName::new(server, real.address);
+            let why = why(&name).unwrap_or_else(|| UNPROVEN.to_owned());
+            named.insert(name, short(why));
+        }
+    }
+    Down { named: Arc::new(named), unnamed }
+}
+
+/// Returns the first line of `why`, truncated to `Down::REASON_MAX` bytes.
+fn short(mut why: String) -> String {
+    if let Some(end) = why.find('\n') {
+        why.truncate(end);
+    }
+    if why.len() > Down::REASON_MAX {
+        why.truncate(why.floor_char_boundary(Down::REASON_MAX - '…'.len_utf8()));
+        why.push('…');
+    }
+    why
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_dataplane_core::service::{Findings, Verdict};
+    use leasehold_model::{CheckKind, Instance, Overrides, Protocol, RealServer, Service};
+
+    use super::*;
+
+    fn config(servers: u16, real: u16) -> Config {
+        let server_at = |port| {
+            let service = Service::Address(([192, 168, 1, 100], port).into());
+            let mut server = VirtualServer::new(service, Protocol::Tcp);
+            server.real_servers =
+                (1..=real).map(|port| RealServer::new(([10, 0, 0, 1], port).into())).collect();
+            server
+        };
+        Config { virtual_servers: (1..=servers).map(server_at).collect(), ..Config::default() }
+    }
+
+    fn all_down(config: &Config) -> Health {
+        let servers = config.virtual_servers.iter();
+        let findings: Findings = servers
+            .flat_map(|server| {
+                let down = |real: &RealServer| ((server.key(), real.address), Verdict::Down.into());
+                server.real_servers.iter().map(down)
+            })
+            .collect();
+        let mut health = Health::default();
+        health.handle_config(config, &findings, &Overrides::new(), BootNanos(1));
+        health
+    }
+
+    #[test]
+    fn the_report_size_is_bounded_with_ten_thousand_servers_down() {
+        let long = |_: &RealName| Some("no route to host; ".repeat(50));
+        let size = |real| {
+            let config = config(100, real);
+            let down = summary(&config, &all_down(&config), long);
+            assert_eq!(down.named.len(), Down::NAMED_MAX);
+            let all = down.named.len() + usize::try_from(down.unnamed).unwrap();
+            assert_eq!(all, 100 * usize::from(real));
+            serde_json::to_vec(&down).unwrap().len()
+        };
+        let (some, many) = (size(10), size(100));
+        // The larger report may have one more digit in each port number.
+        assert!(many <= some + Down::NAMED_MAX, "{many} bytes, and {some} for a tenth of them");
+        assert!(many < 64 * 1024, "{many} bytes");
+    }
+
+    #[test]
+    fn a_reason_is_one_short_line() {
+        assert_eq!(short("refused\nand more".to_owned()), "refused");
+        let cut = short("ü".repeat(100));
+        assert!(cut.len() <= Down::REASON_MAX && cut.ends_with("ü…"), "{cut}");
+        let fits = "x".repeat(Down::REASON_MAX);
+        assert_eq!(short(fits.clone()), fits);
+    }
+
+    #[test]
+    fn a_lost_quorum_ranks_a_director_lower_only_after_a_whole_check_cycle() {
+        let mut config = config(1, 1);
+        config.instances.insert("web".to_owned(), Instance::new(1, "eth0"));
+        let mut server = config.virtual_servers.iter().next().unwrap().clone();
+        server.real_servers[0].checks = vec![Check::new(CheckKind::Tcp)];
+        config.virtual_servers = [server].into_iter().collect();
+        let (config, mut summary) = (Arc::new(config), RealServerSummary::default());
+        let mut severity = |health: Health, seconds: u64| {
+            let now = BootNanos(seconds * 1_000_000_000);
+            let fact = summary.handle_health(config.clone(), health, |_| None, now);
+            let Fact::RealServers { too_few, .. } = fact else { panic!("{fact:?}") };
+            let wake = summary.poll_timeout(now).map(|at| at.since(now).as_secs());
+            (too_few.get("web").map(|condition| condition.severity), wake)
+        };
+        assert_eq!(severity(all_down(&config), 100), (Some(Severity::Warning), Some(74)));
+        assert_eq!(severity(all_down(&config), 174), (Some(Severity::Impaired), None));
+        assert_eq!(severity(Health::default(), 175), (Some(Severity::Notice), Some(74)));
+        assert_eq!(severity(all_down(&config), 176), (Some(Severity::Warning), Some(74)));
+        assert_eq!(severity(Health::default(), 177), (Some(Severity::Notice), Some(74)));
+        assert_eq!(severity(Health::default(), 251), (None, None));
+    }
+}

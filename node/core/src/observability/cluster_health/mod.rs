@@ -1,0 +1,302 @@
+//! The cluster's verdict, and the list of conditions behind it. `status`, `health`, `doctor`, the
+//! page and the metrics all render this one list.
+
+mod absences;
+mod flapping;
+mod own_report;
+pub(crate) mod scripts;
+mod secrets;
+mod survey;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use leasehold_model::{Code, Condition, Severity};
+use serde::{Deserialize, Serialize};
+
+pub use absences::is_joining;
+pub use flapping::flapping;
+pub use leasehold_model::HealthVerdict;
+pub use own_report::list_own_report;
+pub(crate) use survey::survey;
+
+/// The maximum number of conditions in a list, apart from the first of each code.
+pub(crate) const CONDITIONS_MAX: usize = 100;
+
+/// A condition with its scope and remedy. Equal conditions of several members and instances are
+/// listed once. The fields are in the order of the [status document](crate::observability::status).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ListedCondition {
+    pub code: Code,
+    pub instances: BTreeSet<String>,
+    pub members: BTreeSet<String>,
+    pub reason: String,
+    pub remedy: String,
+    pub severity: Severity,
+    pub since_unix_ms: Option<u64>,
+}
+
+impl ListedCondition {
+    /// Whether another history shares a claim with this cluster. A separate cluster is only a notice.
+    #[must_use]
+    pub fn is_contested_fork(&self) -> bool {
+        self.code == Code::Fork && self.severity > Severity::Notice
+    }
+
+    /// The condition on one line: where, what, and what to do.
+    #[must_use]
+    pub fn line(&self) -> String {
+        format!("{}; {}", self.cause(), self.remedy)
+    }
+
+    /// Where and what.
+    pub(crate) fn cause(&self) -> String {
+        let (instances, members) = (first_and_count(&self.instances), self.members.iter());
+        let members = members.cloned().reduce(|all, next| format!("{all}, {next}"));
+        let scope = match (instances, members) {
+            (Some(instances), Some(members)) => format!("{instances} on {members}: "),
+            (Some(scope), None) | (None, Some(scope)) => format!("{scope}: "),
+            (None, None) => String::new(),
+        };
+        format!("{scope}{}", self.reason)
+    }
+}
+
+fn first_and_count(names: &BTreeSet<String>) -> Option<String> {
+    let first = names.first()?;
+    Some(match names.len() - 1 {
+        0 => first.clone(),
+        more => format!("{first} and {more} more"),
+    })
+}
+
+/// Collects conditions, and merges those that read the same.
+#[derive(Debug, Default)]
+pub struct Collector<'a> {
+    /// The instances and the earliest start of each condition, by the member that has it.
+    found: BTreeMap<(Kind, Option<&'a str>), Extent<'a>>,
+}
+
+type Extent<'a> = (BTreeSet<&'a str>, Option<u64>);
+
+/// The last two are the reason and the remedy.
+type Kind = (Reverse<Severity>, Code, String, Option<String>);
+
+impl<'a> Collector<'a> {
+    pub fn add(
+        &mut self,
+        member: Option<&'a str>,
+        instances: impl IntoIterator<Item = &'a str>,
+        condition: Condition,
+    ) {
+        let since = condition.since.map(|since| since.unix_ms);
+        self.add_since(member, instances, condition, since);
+    }
+
+    pub fn add_since(
+        &mut self,
+        member: Option<&'a str>,
+        instances: impl IntoIterator<Item = &'a str>,
+        Condition { severity, code, reason, remedy, .. }: Condition,
+        since_unix_ms: Option<u64>,
+    ) {
+        let entry =
+            self.found.entry(((Reverse(severity), code, reason, remedy), member)).or_default();
+        entry.0.extend(instances);
+        entry.1 = earlier(entry.1, since_unix_ms);
+    }
+
+    /// The conditions, worst first.
+    #[must_use]
+    pub fn into_list(self) -> Vec<ListedCondition> {
+        let mut merged: BTreeMap<_, (BTreeSet<String>, Option<u64>)> = BTreeMap::new();
+        for ((kind, member), (instances, since)) in self.found {
+            let entry = merged.entry((kind, instances)).or_default();
+            entry.0.extend(member.map(str::to_owned));
+            entry.1 = earlier(entry.1, since);
+        }
+        let mut codes = BTreeSet::new();
+        let listed = merged.into_iter().enumerate().filter_map(|(nth, (key, (members, since)))| {
+            let ((Reverse(severity), code, reason, remedy), instances) = key;
+            (codes.insert(code) || nth < CONDITIONS_MAX).then(|| ListedCondition {
+                code,
+                severity,
+                members,
+                instances: instances.into_iter().map(str::to_owned).collect(),
+                reason,
+                remedy: remedy.unwrap_or_else(|| code.remedy().to_owned()),
+                since_unix_ms: since,
+            })
+        });
+        listed.collect()
+    }
+}
+
+fn earlier(first: Option<u64>, second: Option<u64>) -> Option<u64> {
+    first.into_iter().chain(second).min()
+}
+
+/// What only the leader can know, because it has every member's report.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeaderFindings {
+    /// Whether both directors of a pair can count on the spare vote.
+    #[serde(default)]
+    pub is_armed: bool,
+    pub conditions: Vec<ListedCondition>,
+    /// How many voters may fail before the quorum is lost.
+    pub spare_voters: usize,
+    /// The voters without which the quorum is lost.
+    pub needed_voters: BTreeSet<String>,
+    /// How many directors may fail before some instance has no director that serves all of it.
+    pub spare_directors: Option<usize>,
+}
+
+impl LeaderFindings {
+    /// The first condition with this code that concerns `instance`.
+    #[must_use]
+    pub fn find(&self, instance: &str, code: Code) -> Option<&ListedCondition> {
+        self.conditions
+            .iter()
+            .find(|found| found.code == code && found.instances.contains(instance))
+    }
+}
+
+/// The fields are in the order of the [status document](crate::observability::status).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterHealth {
+    pub conditions: Vec<ListedCondition>,
+    /// The verdict and its figures, on one line.
+    pub headline: String,
+    /// How many more members may fail, whichever they are, with every instance still served.
+    /// `None` if that is unknown.
+    pub survives: Option<usize>,
+    pub verdict: HealthVerdict,
+}
+
+impl ClusterHealth {
+    /// Combines what a member sees itself with the leader's findings, if it has them.
+    #[must_use]
+    pub fn new(
+        own: Vec<ListedCondition>,
+        leader: Option<&LeaderFindings>,
+        instances: usize,
+    ) -> Self {
+        let mut conditions = own;
+        conditions.extend(leader.into_iter().flat_map(|found| found.conditions.iter().cloned()));
+        let is_down = |conditions: &[ListedCondition], code| {
+            conditions.iter().any(|found| found.code == code && found.severity == Severity::Down)
+        };
+        // The other conditions would blame the side that serves, and advise to stop it.
+        if is_down(&conditions, Code::ForkLost) {
+            conditions
+                .retain(|condition| [Code::ForkLost, Code::NoQuorum].contains(&condition.code));
+        }
+        // If the loss closes only some instances, it is still the cause, and has the way out.
+        if is_down(&conditions, Code::Fork) {
+            let losses = conditions.iter_mut().filter(|found| found.code == Code::ForkLost);
+            losses.for_each(|loss| loss.severity = Severity::Down);
+        }
+        conditions.sort_by_key(|condition| (Reverse(condition.severity), condition.code));
+        let worst = conditions.first().map_or(Severity::Notice, |condition| condition.severity);
+        let verdict = HealthVerdict::of(worst);
+        let has_quorum = conditions.iter().all(|condition| condition.code != Code::NoQuorum);
+        let survives = match leader {
+            _ if verdict == HealthVerdict::Down || !has_quorum => Some(0),
+            Some(found) => found.spare_directors.into_iter().chain([found.spare_voters]).min(),
+            None => None,
+        };
+        let headline = headline(verdict, survives, &conditions, instances);
+        Self { verdict, survives, headline, conditions }
+    }
+}
+
+fn headline(
+    verdict: HealthVerdict,
+    survives: Option<usize>,
+    conditions: &[ListedCondition],
+    instances: usize,
+) -> String {
+    let down = || conditions.iter().filter(|condition| condition.severity == Severity::Down);
+    // Such a member does not know what the others serve.
+    if let Some(condition) = down().find(|condition| condition.instances.is_empty()) {
+        let known =
+            [(Code::Removed, "was removed"), (Code::ForkLost, "has lost a fork of the history")];
+        let found = known.into_iter().find(|(code, _)| *code == condition.code);
+        return format!("DOWN: this member {}", found.map_or("has no quorum", |(_, text)| text));
+    }
+    let unserved: BTreeSet<_> = down().flat_map(|condition| &condition.instances).collect();
+    // An instance without a holder is not down while it yields to another router.
+    let unheld = conditions.iter().filter(|condition| condition.code == Code::InstanceUnserved);
+    let unheld = unheld.flat_map(|condition| &condition.instances);
+    let left = unheld.filter(|name| !unserved.contains(name)).count();
+    let served = instances.saturating_sub(unserved.len() + left);
+    let (word, margin) = (verdict.keyword(), survives.filter(|_| verdict != HealthVerdict::Down));
+    if conditions.iter().any(|condition| condition.code == Code::Migration) {
+        return format!("{word}: rehearsing; {served} of {instances} instances left to keepalived");
+    }
+    let margin = match margin {
+        _ if left > 0 => format!("; {left} left to another router"),
+        None => String::new(),
+        Some(0) => "; one more failure can cause an outage".to_owned(),
+        Some(1) => "; survives 1 more failure".to_owned(),
+        Some(count) => format!("; survives {count} more failures"),
+    };
+    format!("{word}: {served} of {instances} instances served{margin}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::survey::as_listed;
+    use super::*;
+
+    #[test]
+    fn the_specification_lists_every_code_and_severity() {
+        let page = include_str!("../../../../../docs/contributors/SPECIFICATION.md");
+        for code in Code::ALL {
+            let row = page.lines().find(|line| line.starts_with(&format!("| `{}` |", code.name())));
+            let row = row.unwrap_or_else(|| panic!("the specification lacks {code:?}"));
+            assert!(row.contains(code.severity().name()) && row.contains(code.remedy()), "{row}");
+        }
+        for severity in Severity::ALL {
+            assert!(page.contains(&format!("`{}`", severity.name())), "{severity:?}");
+        }
+    }
+
+    #[test]
+    fn a_loss_that_closes_only_some_instances_is_listed_before_their_conditions() {
+        let mut found = Collector::default();
+        let [loss, closed] = [Code::ForkLost, Code::Fork].map(|code| Condition::new(code, ""));
+        found.add(Some("ds1"), [], loss.with_severity(Severity::Warning));
+        found.add(Some("ds1"), ["web"], closed.with_severity(Severity::Down));
+        found.add(Some("ds1"), ["mail"], Condition::new(Code::BindFailed, ""));
+        let listed = ClusterHealth::new(found.into_list(), None, 2).conditions;
+        let codes = Vec::from_iter(listed.iter().map(|found| found.code));
+        assert_eq!(codes, [Code::ForkLost, Code::Fork, Code::BindFailed]);
+    }
+
+    #[test]
+    fn a_normal_state_is_no_fault_without_a_leader_either() {
+        let listed = |code| as_listed(&Condition::new(code, "")).map(|found| found.severity);
+        for code in [Code::RoleStandby, Code::CloudRecovered, Code::BindUntested] {
+            assert_eq!(listed(code), Some(Severity::Notice), "{code:?}");
+        }
+        assert_eq!(listed(Code::RoleClaimed), None);
+        assert_eq!(listed(Code::BindFailed), Some(Code::BindFailed.severity()));
+    }
+
+    #[test]
+    fn a_long_list_is_cut_but_keeps_every_code() {
+        let mut collector = Collector::default();
+        for nth in 0..CONDITIONS_MAX * 2 {
+            collector.add(Some("ds1"), [], Condition::new(Code::BindFailed, nth.to_string()));
+        }
+        collector.add(
+            Some("ds1"),
+            [],
+            Condition::new(Code::DiskFull, "a; b").with_remedy("free 3 MiB"),
+        );
+        let list = collector.into_list();
+        assert_eq!(list.len(), CONDITIONS_MAX + 1);
+        assert_eq!(list[CONDITIONS_MAX].remedy, "free 3 MiB");
+    }
+}

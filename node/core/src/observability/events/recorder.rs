@@ -1,0 +1,355 @@
+//! The events that only the leader can record: why instances moved, and which members are
+//! unreachable. The recorder observes the lease protocol and does not affect it.
+//!
+//! While a member is too old for the holders' [records of outages](crate::observability::outages), the leader adds
+//! an estimate to each move.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold_model::{BootNanos, Cause, Epoch, GroupId, NodeId};
+use leasehold_raft_core::lease::Timing;
+use leasehold_raft_core::state::{
+    EVENTS, Event, EventKind, JournalRecord, Move, MoveDetails, OUTAGES, State,
+};
+
+use super::{ms, time_of_day};
+use crate::lease::leader::{PlacementInput, Reports};
+use crate::lease::renewals::Liveness;
+use crate::placement::timers::JOINS_WITHIN;
+use crate::placement::{Candidacy, Comparison, Director, Rank, describe_bar};
+
+/// An event about a member is sent again after this many ttls, if the journal still lacks it.
+const REPEAT_AFTER: u32 = 5;
+
+/// The maximum length of the reason for a move, in bytes.
+const WHY_MAX: usize = 400;
+
+#[derive(Debug)]
+pub struct EventRecorder {
+    timing: Timing,
+    state: Arc<State>,
+    liveness: Liveness,
+    term: Option<Term>,
+    news: VecDeque<JournalRecord>,
+}
+
+/// The state that is kept for one term as leader.
+#[derive(Debug, Default)]
+struct Term {
+    number: u64,
+    elected: BootNanos,
+    /// When the cluster last had a leader before this one.
+    led_until: BootNanos,
+    /// For each member, the time of its last confirmed renewal or of its daemon's start.
+    last_renewal: BTreeMap<NodeId, BootNanos>,
+    /// When each new member first started, until it is in contact. Voters suspect it even earlier.
+    joining: BTreeMap<NodeId, BootNanos>,
+    /// Each member's last confirmed renewal that contained a lease.
+    last_lease_renewal: BTreeMap<NodeId, BootNanos>,
+    /// The moves whose details are not reported yet. The key is the group of the move's
+    /// first instance.
+    pending_moves: BTreeMap<GroupId, UnreportedMove>,
+    /// For each member: whether the last event reported the member as absent, and that event's
+    /// time.
+    last_reported: BTreeMap<NodeId, (bool, BootNanos)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum OutageStart {
+    At(BootNanos),
+    /// The outage began before this term. The time is looked up later, because the voters may not
+    /// have replied yet.
+    BeforeTerm,
+}
+
+#[derive(Debug)]
+struct UnreportedMove {
+    moved: Move,
+    seen: BootNanos,
+    since: OutageStart,
+    /// When the new holder first renewed.
+    served: Option<BootNanos>,
+}
+
+impl EventRecorder {
+    #[must_use]
+    pub fn new(timing: Timing) -> Self {
+        let (state, liveness) = Default::default();
+        Self { timing, state, liveness, term: None, news: VecDeque::new() }
+    }
+
+    /// Records that this node leads in `term`, or does not lead.
+    ///
+    /// Also reports all pending moves, because the leadership often changes right after a grant.
+    /// Each move is reported as if its new holder had just renewed.
+    pub fn handle_leadership(
+        &mut self,
+        term: Option<u64>,
+        reports: &Reports,
+        now: BootNanos,
+        unix_ms: u64,
+    ) {
+        if term == self.term.as_ref().map(|own| own.number) {
+            return;
+        }
+        self.report_moves(|_| true, reports, now, unix_ms);
+        self.term =
+            term.map(|number| Term { number, elected: now, led_until: now, ..Term::default() });
+    }
+
+    /// Records that some voter had no leader from `led_until` until this term.
+    pub fn handle_takeover(&mut self, term: u64, led_until: BootNanos) {
+        if let Some(own) = self.term.as_mut().filter(|own| own.number == term) {
+            own.led_until = led_until;
+        }
+    }
+
+    pub fn handle_applied(&mut self, state: &Arc<State>, now: BootNanos) {
+        let before = std::mem::replace(&mut self.state, state.clone());
+        self.timing = state.longest_timing(self.timing).for_control();
+        let Some(term) = &mut self.term else { return };
+        // Count a daemon's start as contact: the start is logged just before the first renewal.
+        for (node, member) in &state.members {
+            if before.members.get(node).is_some_and(|was| was.incarnation < member.incarnation) {
+                term.last_renewal.insert(*node, now);
+            }
+            if member.incarnation > 0 && before.has_start(*node, 0) {
+                term.joining.insert(*node, now);
+            }
+        }
+        if Arc::ptr_eq(&before.journal, &state.journal) || state.common_format() < EVENTS {
+            return;
+        }
+        let new = state.journal.moves().take_while(|(_, moved)| moved.epoch.0 > before.applied);
+        for (event, moved) in new.collect::<Vec<_>>().into_iter().rev() {
+            let Some(&first) = moved.instances.iter().find_map(|name| state.groups.get(name))
+            else {
+                continue;
+            };
+            let since = match (&moved.from, before.leases.get(&first)) {
+                (Some(from), _) if moved.cause == Cause::Expired => {
+                    let from = state.node_named(from).map(|found| found.0);
+                    let failed = from.and_then(|from| self.liveness.failed.get(&from));
+                    failed.map_or_else(|| term.last_served(from), |at| OutageStart::At(*at))
+                }
+                (None, Some(free)) => {
+                    let free_ms = event.at_unix_ms.saturating_sub(free.since_unix_ms);
+                    OutageStart::At(now.before(Duration::from_millis(free_ms)))
+                }
+                (Some(_), _) | (None, None) => OutageStart::At(now),
+            };
+            let open = UnreportedMove { moved: moved.clone(), seen: now, since, served: None };
+            term.pending_moves.insert(first, open);
+        }
+        term.pending_moves.retain(|group, _| state.leases.contains_key(group));
+    }
+
+    /// Records that the guard of `node` reported its daemon as dead.
+    pub fn handle_died(&mut self, node: NodeId, now: BootNanos, unix_ms: u64) {
+        self.report_presence(node, true, now, unix_ms);
+    }
+
+    /// Records a renewal by `from` that a quorum has confirmed. `good` lists its valid leases.
+    pub fn handle_confirmed(&mut self, from: NodeId, good: &[(GroupId, Epoch)], now: BootNanos) {
+        let Some(term) = &mut self.term else { return };
+        term.last_renewal.insert(from, now);
+        if !good.is_empty() {
+            term.last_lease_renewal.insert(from, now);
+        }
+        if term.pending_moves.is_empty() {
+            return;
+        }
+        for (group, epoch) in good {
+            let open = term.pending_moves.get_mut(group);
+            if let Some(open) =
+                open.filter(|open| open.moved.epoch == *epoch && open.served.is_none())
+            {
+                open.served = Some(now);
+            }
+        }
+    }
+
+    /// Records what this node's renewals show about the cluster.
+    pub fn handle_liveness(&mut self, liveness: Liveness) {
+        self.liveness = liveness;
+    }
+
+    /// Records a report by `from`, in a cluster that renews with the voters. It counts as a
+    /// confirmed renewal of the leases in `open`, unless this leader is cut off.
+    pub fn handle_report(&mut self, from: NodeId, open: &[(GroupId, Epoch)], now: BootNanos) {
+        if self.liveness.has_quorum {
+            self.handle_confirmed(from, open, now);
+        }
+    }
+
+    /// Reports finished moves and changes of presence. Call this when the leader is otherwise idle.
+    pub fn handle_idle(&mut self, reports: &Reports, now: BootNanos, unix_ms: u64) {
+        // A holder that gives up a lease sends the reason with its next renewal, so wait for that.
+        let patience = self.timing.renew_interval * 2;
+        let is_due = |open: &UnreportedMove| {
+            (open.served.is_some() || open.moved.to.is_none())
+                && (open.moved.cause != Cause::Unserviceable || now.since(open.seen) >= patience)
+        };
+        self.report_moves(is_due, reports, now, unix_ms);
+        self.check_presence(reports, now, unix_ms);
+    }
+
+    pub fn poll_news(&mut self) -> Option<JournalRecord> {
+        self.news.pop_front()
+    }
+
+    fn report_moves(
+        &mut self,
+        is_due: impl Fn(&UnreportedMove) -> bool,
+        reports: &Reports,
+        now: BootNanos,
+        unix_ms: u64,
+    ) {
+        let Some(term) = &mut self.term else { return };
+        let due: Vec<_> = term.pending_moves.extract_if(.., |_, open| is_due(open)).collect();
+        // Computing eligibility takes a pass over all groups, so do it only for causes that need
+        // it.
+        let (mut directors, mut slots) = (Vec::new(), Vec::new());
+        if due.iter().any(|(_, open)| needs_reason(open.moved.cause)) {
+            let input = PlacementInput::new(&self.state, reports, |_, _| false);
+            (directors, slots) = (input.directors(), input.slots());
+        }
+        let comparison = Comparison::of(&directors, &slots);
+        for (group, UnreportedMove { mut moved, since, served, .. }) in due {
+            let since = term.resolve(since);
+            let why = match &moved.from {
+                Some(from) if moved.cause == Cause::Expired => {
+                    let at = time_of_day(unix_ms.saturating_sub(ms(now.since(since))));
+                    Some(format!("{from} was last seen at {at}"))
+                }
+                Some(_) if needs_reason(moved.cause) => {
+                    let slot = slots.iter().find(|slot| slot.group == group);
+                    slot.and_then(|slot| {
+                        move_reason(&moved, &directors, &comparison.candidacies(slot))
+                    })
+                }
+                Some(_) | None => None,
+            };
+            let why = why.map(|why| why[..why.floor_char_boundary(WHY_MAX)].to_owned());
+            let is_estimated = moved.ends_outage() && self.state.common_format() < OUTAGES;
+            let silent_ms = is_estimated.then(|| ms(served.unwrap_or(now).since(since)));
+            let account = MoveDetails { why, silent_ms, precision: None };
+            if account != MoveDetails::default() {
+                let instance = moved.instances.swap_remove(0);
+                self.news.push_back(JournalRecord::Account {
+                    epoch: moved.epoch,
+                    instance,
+                    account,
+                });
+            }
+        }
+    }
+
+    /// Reports members as lost or back. A member is lost only if a quorum confirmed this leader
+    /// more than a ttl after the member's last renewal. Otherwise a leader that is cut off would
+    /// report every member as lost.
+    fn check_presence(&mut self, reports: &Reports, now: BootNanos, unix_ms: u64) {
+        let state = self.state.clone();
+        for (node, member) in state.members.iter().filter(|(_, member)| member.incarnation > 0) {
+            let Some(term) = &mut self.term else { return };
+            let is_absent = state.journal.absent.contains_key(&member.name);
+            // Once the last reported event is in the journal, clear it from `last_reported`. The
+            // same event may be due again at once.
+            if term.last_reported.get(node).is_some_and(|(said, _)| *said == is_absent) {
+                term.last_reported.remove(node);
+            }
+            let Some(confirmed) = term.last_renewal.values().max() else { return };
+            let heard = term.last_renewal.get(node).copied();
+            let failed_at = self.liveness.failed.get(node).copied();
+            let is_overdue = if state.renews_with_voters() {
+                failed_at.is_some()
+            } else {
+                confirmed.since(heard.unwrap_or(term.elected)) > self.timing.ttl
+            };
+            let is_fresh = heard.is_some_and(|at| now.since(at) < self.timing.renew_interval);
+            let is_in_contact = reports.get(*node).is_some() && !is_overdue;
+            let is_late = |at: &BootNanos| now.since(*at) > JOINS_WITHIN;
+            if is_in_contact || term.joining.get(node).is_some_and(is_late) {
+                term.joining.remove(node);
+            }
+            match (reports.get(*node), is_absent) {
+                (None, false) if is_overdue && !term.joining.contains_key(node) => {
+                    let ago = now.since(failed_at.or(heard).unwrap_or(term.led_until));
+                    self.report_presence(*node, true, now, unix_ms.saturating_sub(ms(ago)));
+                }
+                (Some(report), true) if !report.eligibility.stopping && is_fresh => {
+                    self.report_presence(*node, false, now, unix_ms);
+                }
+                (None | Some(_), true | false) => {}
+            }
+        }
+    }
+
+    fn report_presence(&mut self, node: NodeId, is_absent: bool, now: BootNanos, at_unix_ms: u64) {
+        let Some(term) = self.term.as_mut().filter(|_| self.state.common_format() >= EVENTS) else {
+            return;
+        };
+        let is_recent = |at| now.since(at) < self.timing.ttl * REPEAT_AFTER;
+        if term
+            .last_reported
+            .get(&node)
+            .is_some_and(|(said, at)| *said == is_absent && is_recent(*at))
+        {
+            return;
+        }
+        term.last_reported.insert(node, (is_absent, now));
+        let node = self.state.name_of(node);
+        let what = match is_absent {
+            true => EventKind::MemberLost { node, stopped: false },
+            false => EventKind::MemberBack { node },
+        };
+        self.news.push_back(JournalRecord::Event(Event::new(at_unix_ms, what)));
+    }
+}
+
+impl Term {
+    fn last_served(&self, node: Option<NodeId>) -> OutageStart {
+        node.and_then(|node| self.last_lease_renewal.get(&node))
+            .map_or(OutageStart::BeforeTerm, |at| OutageStart::At(*at))
+    }
+
+    fn resolve(&self, since: OutageStart) -> BootNanos {
+        match since {
+            OutageStart::At(at) => at,
+            OutageStart::BeforeTerm => self.led_until,
+        }
+    }
+}
+
+/// Whether the old holder's eligibility and priority help to explain a move with this cause.
+fn needs_reason(cause: Cause) -> bool {
+    matches!(cause, Cause::Preempted | Cause::Unserviceable | Cause::Yielded)
+}
+
+/// Why the old holder ranked below the new holder: a fault, an impairment or a lower priority.
+fn move_reason(
+    moved: &Move,
+    directors: &[Director<'_>],
+    candidacies: &[Candidacy],
+) -> Option<String> {
+    let of = |name: &Option<String>| {
+        let index = directors.iter().position(|director| Some(director.name) == name.as_deref())?;
+        Some((directors[index].name, &candidacies[index]))
+    };
+    let (from, own) = of(&moved.from)?;
+    let Rank { priority: effective, delta, .. } = &own.rank;
+    let impaired = || own.impairment().map(|condition| condition.text());
+    if let Some(why) = own.bars().next().map(describe_bar).or_else(impaired) {
+        return Some(format!("{from}: {why}"));
+    }
+    let (to, rival) = of(&moved.to).filter(|_| moved.cause == Cause::Preempted)?;
+    let tracked = match (delta, own.remark()) {
+        (0, None) => String::new(),
+        (0, Some(remark)) => format!(" ({remark})"),
+        (_, None) => format!(" ({delta:+} by tracking)"),
+        (_, Some(remark)) => format!(" ({delta:+}: {remark})"),
+    };
+    Some(format!("{from} has priority {effective}{tracked}, {to} has {}", rival.rank.priority))
+}

@@ -1,0 +1,9 @@
+//! What operators are told: the status, the verdict, events, outages and alerts.
+
+pub mod alerts;
+pub mod cluster_health;
+pub mod events;
+pub mod last_result;
+pub mod outages;
+pub mod real_servers;
+pub mod status;

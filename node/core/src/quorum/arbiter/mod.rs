@@ -1,0 +1,10 @@
+//! Decides whether a director approves its arbiter, so that the pair may get a
+//! [spare vote](crate::quorum::spare_vote) from it.
+
+mod approval;
+mod route;
+mod usage;
+
+pub use approval::{Approval, Fault};
+pub use route::Route;
+pub use usage::Usage;

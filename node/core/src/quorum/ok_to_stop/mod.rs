@@ -1,0 +1,213 @@
+//! Decides whether the quorum and every VIP survive the clean stop of one member.
+//!
+//! The input is the status document, because every version writes it. So the answer is available in
+//! the middle of an upgrade, whichever version leads.
+
+use leasehold_model::{Code, Role, Severity, Tag};
+
+use crate::observability::cluster_health::{CONDITIONS_MAX, ListedCondition};
+use crate::observability::status::{Instance, Member, Priority, Status};
+use crate::placement::QUORUM_NEEDS;
+
+impl Instance {
+    /// What tracking is known to subtract from the director's priority.
+    fn penalty(&self, director: &str) -> u8 {
+        let of = |priority: &Priority| priority.configured.checked_sub(priority.effective?);
+        self.priorities.get(director).and_then(of).unwrap_or(0)
+    }
+}
+
+/// A reason not to stop the member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Objection {
+    pub reason: String,
+    /// The cluster is changing, so the answer may differ in a moment.
+    pub is_transient: bool,
+}
+
+impl Objection {
+    #[must_use]
+    pub fn firm(reason: impl Into<String>) -> Self {
+        Self { reason: reason.into(), is_transient: false }
+    }
+
+    fn transient(reason: impl Into<String>) -> Self {
+        Self { reason: reason.into(), is_transient: true }
+    }
+
+    fn with_consequence(self, consequence: &str) -> Self {
+        Self { reason: format!("{consequence}: {}", self.reason), ..self }
+    }
+}
+
+impl Status {
+    /// The member that wrote the status.
+    #[must_use]
+    pub fn own_name(&self) -> &str {
+        self.node.name.as_deref().unwrap_or_default()
+    }
+
+    #[must_use]
+    pub fn member_names(&self) -> Vec<&str> {
+        self.nodes.iter().map(|member| member.name.as_str()).collect()
+    }
+
+    /// Why this status is no basis for a decision, if it is not.
+    #[must_use]
+    pub fn uncertainty(&self) -> Option<Objection> {
+        let name = self.own_name();
+        let reason = match self.member_fault(name, Tag::Uninformed) {
+            Some(condition) => condition.line(),
+            None if self.node.started && self.health.is_some() => return None,
+            None => format!("{name} has not caught up with the log yet"),
+        };
+        Some(Objection::transient(reason))
+    }
+
+    /// The reasons not to stop `node`. What is unknown counts as a reason.
+    #[must_use]
+    pub fn objections(&self, node: &str) -> Vec<Objection> {
+        if let Some(uncertainty) = self.uncertainty() {
+            return vec![uncertainty];
+        }
+        let conditions = self.conditions();
+        // An outage that only this member causes ends when another director takes over.
+        let is_own = |found: &ListedCondition| found.members.iter().eq([node]);
+        let outages = conditions.iter().filter(|found| {
+            found.is_contested_fork() || (found.severity == Severity::Down && !is_own(found))
+        });
+        let mut all = Vec::from_iter(self.quorum_without(node));
+        all.extend(
+            self.instances.iter().filter_map(|instance| self.instance_without(instance, node)),
+        );
+        all.extend(outages.map(|found| Objection::firm(found.line())));
+        if conditions.len() >= CONDITIONS_MAX {
+            all.push(Objection::firm("there are too many faults to tell; see `leasehold health`"));
+        }
+        if !self.cluster.voters_settled || self.cluster.moving == Some(true) {
+            all.push(Objection::transient("an instance or a vote is still moving"));
+        }
+        all
+    }
+
+    fn quorum_without(&self, node: &str) -> Option<Objection> {
+        let others = || self.nodes.iter().filter(|member| member.voter && member.name != node);
+        let fault = |member: &Member| self.member_fault(&member.name, Tag::NotVoting);
+        let working: Vec<_> = others().filter(|member| fault(member).is_none()).collect();
+        let votes = self.nodes.iter().filter(|member| member.has_vote == Some(true)).count();
+        let left = || working.iter().filter(|member| member.has_vote == Some(true));
+        if left().count() > votes / 2 {
+            // The stopping member may be the only link between the others.
+            return working.iter().find_map(|member| {
+                let unreached = member.unreached_voters.as_ref()?;
+                let (cut, reached): (Vec<_>, Vec<_>) =
+                    left().map(|voter| &voter.name).partition(|name| unreached.contains(*name));
+                let (from, to) = (&member.name, cut.first()?);
+                let reason = format!("the quorum would be lost: {from} does not reach {to}");
+                (reached.len() <= votes / 2).then(|| Objection::transient(reason))
+            });
+        }
+        // With a dynamic quorum, the stop waits until another director has the vote. An armed pair
+        // gives up its spare vote in that time, so it needs no arbiter.
+        if self.cluster.quorum.as_deref() == Some("dynamic")
+            && working.iter().any(|member| member.role == Some(Role::Director))
+        {
+            return None;
+        }
+        let reason = match others().find_map(fault) {
+            Some(fault) => fault.line(),
+            None => {
+                format!("{} of {votes} votes would be left; add a member first", left().count())
+            }
+        };
+        Some(Objection::firm(reason).with_consequence("the quorum would be lost"))
+    }
+
+    fn instance_without(&self, instance: &Instance, node: &str) -> Option<Objection> {
+        let Instance { name, holder, holders, no_next, .. } = instance;
+        if holders.iter().flatten().chain(holder).all(|holder| holder != node) {
+            return None;
+        }
+        let next = instance.next.as_ref().or(instance.next_if_stopped.as_ref());
+        // An earlier version does not name the successor of a needed voter, so it can be any
+        // eligible director.
+        let lacks_only_vote =
+            next.is_none() && no_next.as_ref().is_some_and(|why| why.starts_with(QUORUM_NEEDS));
+        let is_barred = |member: &str| {
+            self.conditions_for(member, name).any(|found| found.severity >= Severity::Ineligible)
+        };
+        let successors = self.nodes.iter().filter(|member| match holders {
+            _ if member.name == node || member.role != Some(Role::Director) => false,
+            Some(holders) => holders.contains(&member.name),
+            None if lacks_only_vote => !is_barred(&member.name),
+            None => next == Some(&member.name),
+        });
+        let faults: Vec<_> =
+            successors.map(|member| self.successor_fault(member, instance, node)).collect();
+        let objection = if faults.is_empty() {
+            let why = no_next.as_deref().filter(|why| !why.is_empty());
+            Objection::firm(why.unwrap_or("no other director would serve it"))
+        } else if holders.is_some() && faults.contains(&None) {
+            return None;
+        } else {
+            faults.into_iter().flatten().next()?
+        };
+        Some(objection.with_consequence(&format!("{name} would go down")))
+    }
+
+    /// Why `successor` might serve `instance` worse than `holder` does.
+    fn successor_fault(
+        &self,
+        successor: &Member,
+        instance: &Instance,
+        holder: &str,
+    ) -> Option<Objection> {
+        let is_on_holder_too = |found: &ListedCondition| {
+            let mut own = self.conditions_for(holder, &instance.name);
+            own.any(|own| {
+                (own.code, own.severity, &own.reason) == (found.code, found.severity, &found.reason)
+            })
+        };
+        let counts = |found: &&ListedCondition| {
+            let is_over =
+                (found.code, found.severity) == (Code::CloudAttachFailed, Severity::Notice);
+            let is_doubtful =
+                found.severity >= Severity::Suspect || (found.code.has(Tag::Doubtful) && !is_over);
+            found.severity >= Severity::Ineligible || (is_doubtful && !is_on_holder_too(found))
+        };
+        let name = &successor.name;
+        let conditions = || self.conditions_for(name, &instance.name);
+        if let Some(fault) = conditions().find(counts) {
+            return Some(Objection::firm(format!("{name}: {}; {}", fault.reason, fault.remedy)));
+        }
+        // A tracked file, or a check with `reverse`, lowers the priority without a condition.
+        if instance.penalty(name) > instance.penalty(holder) {
+            return Some(Objection::firm(format!("a tracked item lowers the priority of {name}")));
+        }
+        let is_checking = successor.checking == Some(true)
+            || conditions().any(|found| found.code.has(Tag::Pending));
+        is_checking.then(|| Objection::transient(format!("{name} has not finished its checks")))
+    }
+
+    /// The member's first condition with `tag`. A member on probation has caught up again.
+    fn member_fault(&self, member: &str, tag: Tag) -> Option<&ListedCondition> {
+        self.conditions_of(member)
+            .find(|found| found.code.has(tag) && found.severity != Severity::Probation)
+    }
+
+    fn conditions_for(
+        &self,
+        member: &str,
+        instance: &str,
+    ) -> impl Iterator<Item = &ListedCondition> {
+        self.conditions_of(member)
+            .filter(move |found| found.instances.is_empty() || found.instances.contains(instance))
+    }
+
+    fn conditions_of(&self, member: &str) -> impl Iterator<Item = &ListedCondition> {
+        self.conditions().iter().filter(move |found| found.members.contains(member))
+    }
+}
+
+#[cfg(test)]
+mod tests;
