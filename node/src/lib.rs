@@ -2,67 +2,22 @@
 //! for success, 1 for a refusal or failure (with one line on stderr), and 2 for a usage error. Only
 //! `health` differs.
 
-mod alert;
 mod args;
-mod bfd;
-mod bundle;
-mod ca;
-mod client;
-mod close;
-mod cluster_file;
-mod config;
-mod credentials;
-#[cfg(feature = "demo")]
-mod demo;
-mod doctor;
-mod edit;
-mod edit_args;
-mod events;
-mod examples;
-mod explain;
-mod guesses;
-mod health;
-mod help;
-mod include;
-mod interrupt;
-mod ipvs;
-mod keep_serving;
-mod leave;
-mod manual;
-mod member_address;
-mod members;
-mod migrate;
-mod ok_to_stop;
-mod overrule;
-mod overview;
-mod progress;
-mod realserver;
-mod recover;
-mod rejoin;
-mod revisions;
-mod rs;
-mod run;
-mod setup;
-mod sheet;
-mod show;
-mod static_pod;
-mod timing;
-mod units;
-mod wait;
+mod commands;
+mod support;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches};
-use leasehold_daemon::daemon::first_process;
 use leasehold_daemon::support::{out, panics, signals, sys};
 
-use args::{Arguments, Command};
+use args::{Arguments, Command, examples, guesses, help};
 
 pub fn main() -> ExitCode {
     panics::install_hook();
     sys::use_built_in_name_services();
     let arguments = signals::with_requests_blocked(prepare);
-    arguments.and_then(dispatch).unwrap_or_else(|error| out::fail(&error))
+    arguments.and_then(commands::dispatch).unwrap_or_else(|error| out::fail(&error))
 }
 
 /// Parses the command line, and sets what signals do to that command.
@@ -77,78 +32,4 @@ fn prepare() -> anyhow::Result<Arguments> {
         signals::survive_requests()?;
     }
     Ok(arguments)
-}
-
-fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
-    let target = client::Target::from(&arguments);
-    let done = match arguments.command {
-        Command::Init(args) => setup::init(&arguments.data_dir, &args),
-        Command::Join(args) => setup::join(&target, &args),
-        Command::Run(_) if std::process::id() == 1 => {
-            return first_process::supervise(&arguments.data_dir);
-        }
-        Command::Run(args) => run::run(arguments.data_dir, &args),
-        Command::Secret { command } => setup::secret(&command),
-        Command::Wait { timeout, output } => wait::wait(&target, timeout, output),
-        Command::Check { file, output } => config::check(&target, file.as_ref(), output),
-        Command::Reload(args) => cluster_file::reload(&target, &args),
-        Command::Confirm { revision, output } => revisions::confirm(&target, revision, output),
-        Command::Quorum { kind, output } => members::quorum(&target, kind, output),
-        Command::Guard(args) => run::guard(arguments.data_dir, &args),
-        Command::Token { command } => credentials::token(&target, command),
-        Command::Certificate { command } => credentials::certificate(&target, command),
-        Command::Member { command } => members::member(&target, &command),
-        Command::Ca { command } => ca::ca(&arguments.data_dir, &command),
-        Command::Apply(args) => config::apply(&target, &args),
-        Command::Migrate(args) => migrate::migrate(&target, &args),
-        Command::Import(args) => config::import(&args),
-        Command::Doctor(args) => doctor::command::run(&target, &args),
-        Command::Bundle { cluster_file } => bundle::bundle(&target, cluster_file),
-        Command::Bfd(args) => bfd::bfd(&args),
-        Command::Close(args) => close::close(&arguments.data_dir, &args),
-        Command::Leave => leave::leave(&target),
-        Command::Rejoin => rejoin::rejoin(&target),
-        Command::Overrule(args) => overrule::overrule(&target, args),
-        Command::Realserver { command } => realserver::realserver(&command),
-        Command::Rs { command } => rs::rs(&target, &command),
-        Command::Vs { command } => edit::vs(&target, &command),
-        Command::Instance { command } => edit::instance(&target, &command),
-        Command::Global { command } => edit::global(&target, &command),
-        Command::Recover(args) => recover::recover(&arguments.data_dir, &args),
-        #[cfg(feature = "demo")]
-        Command::Demo => demo::run(),
-        #[cfg(not(feature = "demo"))]
-        Command::Demo => anyhow::bail!("this build has no demo; rebuild with the feature `demo`"),
-        Command::StaticPod { image } => static_pod::print(image),
-        Command::Completion { shell } => manual::completion(shell),
-        Command::Manual { directory } => manual::pages(&directory),
-        Command::Export(args) => config::export(&target, &args),
-        Command::History(args) => revisions::history(&target, &args),
-        Command::Diff(args) => revisions::diff(&target, &args),
-        Command::Rollback(args) => revisions::rollback(&target, &args),
-        Command::Status(args) => show::status(&target, &args),
-        Command::Health(output) => return Ok(health::health(&target, output)),
-        Command::Names { list } => show::names(&target, &list),
-        Command::Ipvs(args) => ipvs::ipvs(&target, &args),
-        Command::Explain(args) => explain::explain(&target, &args),
-        Command::Events(args) => events::events(&target, &args),
-        Command::Move { instance, to, output, .. } => {
-            members::r#move(&target, &instance, to.as_deref(), output)
-        }
-        Command::Unpin { instance, output } => members::r#move(&target, &instance, None, output),
-        Command::Drain { node, output } => members::drain(&target, node, true, output),
-        Command::Undrain { node, output } => members::drain(&target, node, false, output),
-        Command::Timing(args) => timing::timing(&target, &args),
-        Command::OkToStop(args) => ok_to_stop::ok_to_stop(&target, args),
-        Command::Pause(args) => members::pause(&target, args.duration, args.message, args.output),
-        Command::Resume(output) => members::pause(&target, 0, None, output),
-        Command::Alert { command } => alert::alert(&target, &command),
-        Command::Silence(args) => members::silence(&target, args),
-    };
-    done.map(|()| ExitCode::SUCCESS)
-}
-
-fn need_root(refusal: &'static str) -> anyhow::Result<()> {
-    anyhow::ensure!(nix::unistd::geteuid().is_root(), refusal);
-    Ok(())
 }

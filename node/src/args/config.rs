@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use super::Output;
-use crate::edit_args::{
+use super::edit_args::{
     AddInstance, AddRealServer, AddVirtualServer, RmInstance, RmRealServer, RmVirtualServer,
     SetGlobal, SetInstance, SetRealServer, SetVirtualServer,
 };

@@ -2,6 +2,10 @@
 //! pages; `examples.txt` adds the examples.
 
 mod config;
+pub(crate) mod edit_args;
+pub(crate) mod examples;
+pub(crate) mod guesses;
+pub(crate) mod help;
 mod members;
 mod node;
 mod realserver;
@@ -18,9 +22,9 @@ pub(super) use node::*;
 pub(super) use realserver::*;
 pub(super) use show::*;
 
-use super::bfd::Bfd;
-use super::recover::Recover;
-use super::revisions::{Diff, History, Rollback};
+use crate::commands::bfd::Bfd;
+use crate::commands::recover::Recover;
+use crate::commands::revisions::{Diff, History, Rollback};
 
 pub(super) const DATA_DIR: &str = "/var/lib/leasehold";
 
@@ -32,7 +36,7 @@ const GLOBAL: &str = "Global options";
     name = "leasehold",
     bin_name = "leasehold",
     version,
-    max_term_width = super::help::MAX_WIDTH,
+    max_term_width = help::MAX_WIDTH,
     propagate_version = true
 )]
 pub(super) struct Arguments {
@@ -230,7 +234,7 @@ pub(super) enum Command {
     /// Try the channels that alerts are sent to.
     Alert {
         #[command(subcommand)]
-        command: crate::alert::Alert,
+        command: crate::commands::alert::Alert,
     },
     /// Show or change how quickly the cluster fails over.
     ///
@@ -292,7 +296,7 @@ pub(super) enum Command {
     ///
     /// Nothing is wiped. The other side yields when it hears of this, and until then both answer. The
     /// decision holds only against that side.
-    Overrule(super::overrule::Overrule),
+    Overrule(crate::commands::overrule::Overrule),
     /// Configure this machine as a real server, or undo that.
     Realserver {
         #[command(subcommand)]

@@ -1,0 +1,185 @@
+//! Fetches a member's part of the bundle, and removes the secrets from all parts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+
+use anyhow::{anyhow, bail};
+use leasehold_daemon::api::grpc::status::host_report::HostReport;
+use leasehold_daemon::support::utc::utc;
+use leasehold_node_config::redact::Redactor;
+use leasehold_node_core::observability::status::Status;
+use leasehold_proto::control::{
+    EventsRequest, ExplainRequest, ExportRequest, HistoryRequest, HostReportRequest,
+    KernelTableRequest,
+};
+use serde_json::{Value, json};
+
+use super::members::{Opened, in_time, reply};
+use crate::support::client::Client;
+
+/// The latest revisions are included. The others are read only to learn their secrets.
+const REVISIONS_SHOWN: usize = 3;
+
+const EXPLANATIONS_MAX: usize = 50;
+
+#[derive(Default)]
+pub(super) struct Bundle {
+    pub(super) redactor: Redactor,
+    /// By member and topic. These still have secrets.
+    members: BTreeMap<String, BTreeMap<&'static str, Value>>,
+    /// The lines of revisions and cluster files, without secrets.
+    documents: BTreeMap<String, Vec<String>>,
+    /// The number and time of each revision that was read. After a fork, numbers are ambiguous.
+    revisions: BTreeSet<(u64, u64)>,
+    missing: Vec<String>,
+}
+
+impl Bundle {
+    pub(super) fn lacks(&mut self, member: &str, topic: &str, why: &dyn Display) {
+        self.missing.push(format!("{topic} of {member}: {why}"));
+    }
+
+    pub(super) fn has(&self, member: &str, topic: &str) -> bool {
+        self.members.get(member).is_some_and(|topics| topics.contains_key(topic))
+    }
+
+    pub(super) fn add(&mut self, member: &str, topic: &'static str, value: anyhow::Result<Value>) {
+        match value {
+            Ok(value) => {
+                self.members.entry(member.to_owned()).or_default().extend([(topic, value)])
+            }
+            Err(error) => self.lacks(member, topic, &error),
+        }
+    }
+
+    pub(super) async fn add_member(&mut self, name: &str, opened: Opened) {
+        let Opened { mut client, status, json } = opened;
+        match self.history(&mut client).await {
+            Ok(history) => self.add(name, "history", Ok(history)),
+            // Without the configurations, their secrets could not be found in the rest.
+            Err(error) => return self.lacks(name, "all", &error),
+        }
+        self.add(name, "events", in_time(events(&mut client)).await.flatten());
+        if status.cluster.leader.as_deref() == Some(name) {
+            self.add(name, "explain", explanations(&mut client, &status).await);
+        }
+        // A witness and a kernel without IPVS have no table.
+        if !status.virtual_servers.is_empty()
+            && let Ok(table) = reply(client.kernel_table(KernelTableRequest {})).await
+        {
+            self.add(name, "ipvs", serde_json::from_str(&table.json).map_err(Into::into));
+        }
+        self.add(name, "status", serde_json::from_str(&json).map_err(Into::into));
+        let host = reply(client.host_report(HostReportRequest {})).await;
+        match host.and_then(|host| Ok(serde_json::from_str(&host.json)?)) {
+            Ok(host) => self.add_host(name, host),
+            Err(error) => self.lacks(name, "log", &error),
+        }
+    }
+
+    pub(super) fn add_host(&mut self, name: &str, mut host: HostReport) {
+        host.missing.iter().for_each(|(topic, why)| self.lacks(name, topic, why));
+        match host.cluster_file.map(|text| self.redactor.document(&text)) {
+            Some(Ok(text)) => self.add_document(format!("cluster file of {name}"), &text),
+            Some(Err(why)) => self.lacks(name, "cluster file", &why),
+            None => {}
+        }
+        if let Some(journal) = host.topics.get_mut("journal") {
+            journal.retain(|line| begins_message(line));
+        }
+        self.add(name, "host", Ok(json!(host.topics)));
+    }
+
+    fn add_document(&mut self, title: String, text: &str) {
+        self.documents.insert(title, text.lines().map(str::to_owned).collect());
+    }
+
+    /// Lists the member's revisions, and reads those that no other member had.
+    async fn history(&mut self, client: &mut Client) -> anyhow::Result<Value> {
+        let history = reply(client.history(HistoryRequest { local: true, limit: 0 })).await?;
+        let mut lines = Vec::new();
+        // The oldest comes first, because the next change may drop it.
+        for (age, revision) in history.revisions.iter().enumerate().rev() {
+            let (number, at) = (revision.number, revision.at_unix_ms);
+            let title = format!("revision {number} of {}", utc(at));
+            lines.push(format!("{title} by {}: {}", revision.author, revision.message));
+            if self.revisions.contains(&(number, at)) {
+                continue;
+            }
+            let request = ExportRequest { local: true, revision: Some(number) };
+            let exported = reply(client.export(request)).await?.toml;
+            let text =
+                self.redactor.document(&exported).map_err(|why| anyhow!("{title}: {why}"))?;
+            self.revisions.insert((number, at));
+            if age < REVISIONS_SHOWN {
+                self.add_document(title, &text);
+            }
+        }
+        Ok(lines.into())
+    }
+
+    pub(super) fn redacted(self) -> anyhow::Result<Value> {
+        if let Some(gap) = self.missing.first().filter(|_| self.members.is_empty()) {
+            bail!("the bundle would lack {gap}");
+        }
+        let mut bundle = json!({ "members": self.members, "missing": self.missing });
+        redact(&self.redactor, &mut bundle);
+        bundle["documents"] = json!(self.documents);
+        Ok(bundle)
+    }
+}
+
+/// Whether a line of the journal begins a message. Other lines may quote a file: journalctl indents
+/// the further lines of an entry, and a refused `systemctl reload` logs a difference line by line.
+fn begins_message(line: &str) -> bool {
+    let message = line.split_once("]: ").filter(|_| !line.starts_with(' '));
+    message.is_some_and(|(_, text)| text.starts_with(|c: char| c.is_alphanumeric() || c == '/'))
+}
+
+fn redact(redactor: &Redactor, value: &mut Value) {
+    match value {
+        Value::String(text) => *text = redactor.message(text),
+        Value::Array(items) => items.iter_mut().for_each(|item| redact(redactor, item)),
+        Value::Object(fields) => fields.values_mut().for_each(|field| redact(redactor, field)),
+        Value::Null | Value::Bool(_) | Value::Number(_) => {}
+    }
+}
+
+async fn events(client: &mut Client) -> anyhow::Result<Value> {
+    let (mut stream, mut lines) =
+        (reply(client.events(EventsRequest::default())).await?, Vec::new());
+    while let Some(event) = stream.message().await? {
+        lines.push(format!("{} {}", utc(event.at_unix_ms), event.text));
+    }
+    Ok(lines.into())
+}
+
+/// Explains the first instances, beginning with those that nobody serves.
+async fn explanations(client: &mut Client, status: &Status) -> anyhow::Result<Value> {
+    let (all, mut lines) = (status.instances.iter(), Vec::new());
+    let unserved = all.clone().filter(|instance| instance.unserved.is_some());
+    let served = all.filter(|instance| instance.unserved.is_none());
+    for instance in unserved.chain(served).take(EXPLANATIONS_MAX) {
+        let request = ExplainRequest { instance: instance.name.clone() };
+        let explained = reply(client.explain(request)).await?;
+        lines.extend(explained.text.lines().map(str::to_owned));
+    }
+    Ok(lines.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_that_the_journal_quotes_is_left_out() {
+        let logged = ["refused", "+  \"KEY=S3\",", "   \"S3\",", "auth_pass = \"S3\""];
+        let mut journal = logged.map(|text| format!("12:00 ds1 leasehold[7]: {text}")).to_vec();
+        journal.push("      S3".to_owned());
+        let (mut bundle, mut host) = (Bundle::default(), HostReport::default());
+        host.topics.insert("journal".to_owned(), journal);
+        bundle.add_host("ds1", host);
+        let text = bundle.redacted().unwrap().to_string();
+        assert!(text.contains("refused") && !text.contains("S3"), "{text}");
+    }
+}

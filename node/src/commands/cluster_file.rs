@@ -1,0 +1,211 @@
+//! The commands for this host's cluster file: `reload`, `diff` without revisions, and
+//! `export --to-cluster-file`.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::Write;
+use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail, ensure};
+use leasehold_daemon::member::cluster_file::{ClusterFile, read_text};
+use leasehold_daemon::support::out;
+use leasehold_node_config::cluster_file::{self, ClusterSection};
+use leasehold_node_config::document;
+use leasehold_node_core::changes::cluster_file::Settings;
+use leasehold_proto::control::{CompareClusterFileRequest, ExportResponse, ReloadRequest};
+
+use super::revisions;
+use super::run;
+use crate::args::{Apply, Reload};
+use crate::support::client::{Target, if_too_old};
+use crate::support::keep_serving;
+use crate::support::progress::with_elapsed_time;
+
+pub(crate) const OLD_DAEMON: &str =
+    "the daemon runs an earlier version; upgrade and restart it first";
+
+/// Makes the daemon compare its file with the cluster, and returns the file's path.
+pub(crate) fn compare(target: &Target, after_revision: u64) -> anyhow::Result<String> {
+    let request = CompareClusterFileRequest { after_revision };
+    let answer = target.ask(async |mut client| client.compare_cluster_file(request).await);
+    Ok(answer.map_err(if_too_old(OLD_DAEMON))?.path)
+}
+
+/// `given`, or else the file that the local daemon reads, or would read by default.
+pub(crate) fn locate(target: &Target, given: Option<&PathBuf>) -> anyhow::Result<PathBuf> {
+    if let Some(path) = given {
+        return Ok(path.clone());
+    }
+    ensure!(
+        !target.is_remote(),
+        "with --connect, there is no default file; run this on a director"
+    );
+    let of_daemon = compare(target, 0).ok().filter(|path| !path.is_empty()).map(PathBuf::from);
+    let path = of_daemon.or_else(|| run::default_cluster_file(target.data_dir()));
+    path.context(
+        "no daemon with a cluster file runs in this data directory; name a file or a revision",
+    )
+}
+
+pub(crate) fn reload(target: &Target, args: &Reload) -> anyhow::Result<()> {
+    let Reload { dry_run, confirm_within, output } = *args;
+    ensure!(
+        confirm_within.is_none() || !target.is_remote(),
+        "--confirm-within does not work with --connect; run this on a director, or use `leasehold apply FILE`"
+    );
+    let call = |dry_run| {
+        let answer = target.with_long_timeout().revising(dry_run).ask(async |mut client| {
+            with_elapsed_time("reloading", client.reload(ReloadRequest { dry_run })).await
+        });
+        answer.map_err(if_too_old(OLD_DAEMON))
+    };
+    if !dry_run && confirm_within.is_none() && keep_serving::can_ask() {
+        let planned = call(true)?;
+        if planned.changed {
+            keep_serving::ask(&planned)?;
+        }
+    }
+    let answer = call(dry_run || confirm_within.is_some())?;
+    if answer.changed && confirm_within.is_some() {
+        // Only `Apply` has a deadline. The dry run has shown that a reload may replace this revision.
+        let apply = Apply {
+            file: None,
+            dry_run,
+            allow_empty: false,
+            keep_serving: true,
+            confirm_within,
+            if_revision: Some(answer.revision),
+            message: "reload".to_owned(),
+            json: output.json,
+        };
+        return super::config::apply(target, &apply);
+    }
+    if answer.changed || output.json || answer.summary.is_empty() {
+        return revisions::print_applied(&answer, "the cluster file", dry_run, output.json);
+    }
+    answer.warnings.iter().for_each(|warning| out::note(warning));
+    out::data(&format!("nothing changed: {}", answer.summary))
+}
+
+/// Shows what applying the file would change. Both sides are in canonical form.
+pub(crate) fn diff(target: &Target, path: Option<&PathBuf>, local: bool) -> anyhow::Result<()> {
+    let path = locate(target, path)?;
+    let (config, file) = super::config::read_for_diff(&path)?;
+    let running = super::config::fetch(target, local, None)?;
+    let stated = file.map(|file| file.settings).unwrap_or_default();
+    let before = if stated.is_empty() { stated } else { settings_of(&running)?.limited_to(stated) };
+    let text =
+        |settings, toml: &str| with_settings(ClusterSection::default(), settings).to_toml() + toml;
+    let after = config.map_or_else(|| running.toml.clone(), |config| document::to_toml(&config));
+    out::text(&revisions::unified_texts(
+        (&format!("revision {}", running.revision), &text(before, &running.toml)),
+        (&path.display().to_string(), &text(stated, &after)),
+    ))
+}
+
+/// The export as a whole cluster file. The arbiter comes from this host's file, if there is any.
+pub(crate) fn whole(target: &Target, export: &ExportResponse) -> anyhow::Result<String> {
+    ensure!(!export.cluster_section.is_empty(), OLD_DAEMON);
+    let file = locate(target, None).and_then(|path| ClusterFile::read(&path));
+    let own = ClusterSection {
+        arbiter: file.ok().and_then(|file| file.arbiter),
+        ..ClusterSection::default()
+    };
+    Ok(format!("{}{}{}", export.cluster_section, own.to_toml(), export.toml))
+}
+
+/// Names the settings that a plain export leaves out, unless a new cluster has them anyway.
+pub(crate) fn note_omitted_settings(export: &ExportResponse) {
+    let Ok(settings) = settings_of(export) else { return };
+    let pairs = as_pairs(settings.differing_from(Settings::OF_NEW_CLUSTER));
+    let omitted = Vec::from_iter(pairs.iter().map(|(key, value)| format!("{key} = \"{value}\"")))
+        .join(" and ");
+    if !omitted.is_empty() {
+        out::note(&format!(
+            "this leaves out {omitted}; for a backup, use `leasehold export --cluster`"
+        ));
+    }
+}
+
+/// If this host has a cluster file, says that a rollback has left it as it was.
+pub(crate) fn note_rollback(target: &Target) {
+    if let Some(path) = locate(target, None).ok().filter(|path| path.exists()) {
+        out::note(&format!(
+            "a rollback does not change {}; on each director whose file still has the edit, undo \
+             it or run `leasehold export --to-cluster-file`",
+            path.display()
+        ));
+    }
+}
+
+/// Makes this host's file match the export. The file keeps its own members, and gains no setting.
+pub(crate) fn rewrite(target: &Target, export: &ExportResponse, json: bool) -> anyhow::Result<()> {
+    let path = locate(target, None)?;
+    let (text, name) = (read_text(&path)?, path.display());
+    let file = ClusterFile::parse(&path, &text)?;
+    let running = settings_of(export)?.limited_to(file.settings);
+    let config = file.config().map(|config| document::to_toml(&config.unwrap_or_default()));
+    let done = format!("{name} equals revision {}", export.revision);
+    if running == file.settings && config.is_ok_and(|config| config == export.toml) {
+        return out::done(&format!("nothing changed: {done}"), false, json);
+    }
+    let settings = as_pairs(running.differing_from(file.settings));
+    let rewritten = cluster_file::rewrite(&text, &export.toml, &settings)?;
+    let backup = replace(&path, &rewritten).with_context(|| format!("writing {name}"))?;
+    if !comments(&text).is_subset(&comments(&rewritten)) {
+        out::note(&format!("some comments were dropped; they are still in {}", backup.display()));
+    }
+    compare(target, export.revision)?;
+    out::done(&format!("{done}; its earlier text is in {}", backup.display()), true, json)
+}
+
+/// The comments of a text that may not be valid TOML.
+fn comments(text: &str) -> BTreeSet<&str> {
+    let parts = text.lines().filter_map(|line| line.split_once('#'));
+    let unquoted =
+        parts.filter(|(before, _)| before.matches(['"', '\'']).count().is_multiple_of(2));
+    unquoted.map(|(_, comment)| comment.trim()).collect()
+}
+
+/// Replaces a file atomically, and returns the path of its backup. Other users lose their access,
+/// because a configuration can have passwords.
+fn replace(path: &Path, text: &str) -> anyhow::Result<PathBuf> {
+    let path = path.canonicalize()?;
+    let mut names = (1..u32::MAX).map(|nth| path.with_added_extension(format!("~{nth}~")));
+    let (Some(directory), Some(backup)) = (path.parent(), names.find(|name| !name.exists())) else {
+        bail!("there is no place for a backup");
+    };
+    let (old, mut new) = (fs::metadata(&path)?, tempfile::NamedTempFile::new_in(directory)?);
+    fchown(&new, Some(old.uid()), Some(old.gid()))?;
+    new.as_file().set_permissions(fs::Permissions::from_mode(old.mode() & 0o770))?;
+    new.write_all(text.as_bytes())?;
+    new.as_file().sync_all()?;
+    fs::hard_link(&path, &backup)?;
+    new.persist(&path)?;
+    Ok(backup)
+}
+
+fn settings_of(export: &ExportResponse) -> anyhow::Result<Settings> {
+    ensure!(!export.cluster_section.is_empty(), OLD_DAEMON);
+    Ok(ClusterFile::parse(Path::new("the export"), &export.cluster_section)?.settings)
+}
+
+fn with_settings(section: ClusterSection, Settings { timing, quorum }: Settings) -> ClusterSection {
+    ClusterSection { timing: timing.map(|timing| timing.to_string()), quorum, ..section }
+}
+
+fn as_pairs(Settings { timing, quorum }: Settings) -> Vec<(&'static str, String)> {
+    let timing = timing.map(|timing| ("timing", timing.to_string()));
+    timing.into_iter().chain(quorum.map(|quorum| ("quorum", quorum.to_string()))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_hash_in_a_string_is_no_comment() {
+        assert_eq!(Vec::from_iter(comments("# a\nx = 'y' # b\nz = 'c#d'")), ["a", "b"]);
+    }
+}

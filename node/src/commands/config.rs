@@ -1,0 +1,373 @@
+//! `apply`, `check`, `import` and `export`.
+
+use std::collections::BTreeSet;
+use std::io::Read;
+use std::os::fd::AsFd;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, bail};
+use leasehold_daemon::api::grpc::backends::BEYOND_NFTABLES;
+use leasehold_daemon::member::cluster_file::{ClusterFile, parse_document};
+use leasehold_daemon::support::out;
+use leasehold_model::Config;
+use leasehold_node_config::cluster_file::{check_together, split};
+use leasehold_node_config::{Diagnostic, document, keepalived, text};
+use leasehold_proto::control::{ApplyRequest, ApplyResponse, ExportRequest, ExportResponse};
+use leasehold_raft::state::is_small;
+
+use super::cluster_file;
+use super::revisions;
+use crate::args::{Apply, Export, Import, Output};
+use crate::support::client::Target;
+use crate::support::include::Disk;
+use crate::support::keep_serving;
+use crate::support::progress::with_replication_progress;
+
+/// A configuration file or a cluster file.
+struct Document {
+    name: String,
+    /// Without the `[cluster]` section.
+    text: String,
+    cluster: Option<ClusterFile>,
+    is_keepalived: bool,
+}
+
+impl Document {
+    /// `-` is TOML on standard input.
+    fn read(path: &Path) -> anyhow::Result<Self> {
+        let is_stdin = path == Path::new("-");
+        let name = if is_stdin { "standard input".to_owned() } else { path.display().to_string() };
+        let text = read(path)?;
+        let extension = path.extension().map(|suffix| suffix.to_string_lossy().to_lowercase());
+        match extension.as_deref().or(is_stdin.then_some("toml")) {
+            Some("conf") => Ok(Self { name, text, cluster: None, is_keepalived: true }),
+            Some("toml") => {
+                let (section, text) = split(&text);
+                let cluster =
+                    (!section.trim().is_empty()).then(|| ClusterFile::parse(path, &section));
+                Ok(Self { name, text, cluster: cluster.transpose()?, is_keepalived: false })
+            }
+            Some(_) | None => {
+                bail!(
+                    "{name}: the file name must end in .toml, or in .conf for keepalived's format"
+                )
+            }
+        }
+    }
+
+    fn sources(&self) -> [keepalived::Source<'_>; 1] {
+        [keepalived::Source { node: None, file: &self.name, text: &self.text }]
+    }
+
+    /// Prints the warnings, and fails if there is an error.
+    fn parse(&self) -> anyhow::Result<Config> {
+        let (config, diagnostics) = match self.is_keepalived {
+            true => keepalived::to_config(&self.sources(), &Disk),
+            false => parse_document(&self.name, &self.text),
+        };
+        accept(config, &diagnostics, &[(&self.name, &self.text)])
+    }
+
+    /// Like [`parse`](Self::parse), but `None` for a cluster file without a configuration.
+    fn stated_config(&self) -> anyhow::Result<Option<Config>> {
+        Ok(Some(self.parse()?)
+            .filter(|config| self.cluster.is_none() || *config != Config::default()))
+    }
+}
+
+pub(crate) fn check(target: &Target, file: Option<&PathBuf>, output: Output) -> anyhow::Result<()> {
+    let document = Document::read(&cluster_file::locate(target, file)?)?;
+    let config = document.parse()?;
+    let together = match &document.cluster {
+        Some(cluster) => check_together(&cluster.members, &config),
+        None if config == Config::default() => {
+            bail!(
+                "{} has neither members nor a configuration; check that it is the right file",
+                document.name
+            )
+        }
+        None => Vec::new(),
+    };
+    let Config { instances, virtual_servers, .. } = accept(Some(config), &together, &[])?;
+    let (name, instances, servers) = (document.name, instances.len(), virtual_servers.len());
+    let message = format!("{name} is valid; instances: {instances}, virtual servers: {servers}");
+    out::done(&message, false, output.json)
+}
+
+pub(crate) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
+    let file = Document::read(&cluster_file::locate(target, args.file.as_ref())?)?;
+    let Document { name, text, cluster, is_keepalived } = &file;
+    let config = file.stated_config()?.or_else(|| args.allow_empty.then(Config::default));
+    if config.as_ref().is_some_and(|config| config.instances.is_empty()) && !args.allow_empty {
+        bail!(
+            "{name} has no instances, so applying it would remove every VIP; pass --allow-empty \
+             to confirm"
+        );
+    }
+    let has_settings = cluster.as_ref().is_some_and(|cluster| !cluster.settings.is_empty());
+    if has_settings || config.is_none() || args.confirm_within.is_some() {
+        // This call fails on a daemon of an earlier version, which would ignore those parts.
+        cluster_file::compare(target, 0)?;
+    }
+    let request = ApplyRequest {
+        cluster_section: cluster.iter().map(|cluster| cluster.section.trim()).collect(),
+        confirm_within_ms: args
+            .confirm_within
+            .map(|time| time.as_millis().try_into())
+            .transpose()?,
+        if_revision: args.if_revision,
+        dry_run: args.dry_run,
+        message: args.message.clone(),
+        allow_empty: args.allow_empty,
+        ..ApplyRequest::default()
+    };
+    let attempt = |config: &Config| {
+        let request = keep_serving::confirm(target, config, request.clone(), args.keep_serving)?;
+        submit(target, config, request)
+    };
+    let answer = match &config {
+        Some(config) if *is_keepalived => apply_imported(config, attempt),
+        Some(config) => attempt(config),
+        None => {
+            out::note(&format!("{name} has no configuration, so the configuration stays as it is"));
+            send(target, ApplyRequest { config: serde_json::to_vec(&config)?, ..request })
+        }
+    };
+    let answer = answer.or_else(|error| {
+        // The daemon never sees the file, so its errors have no line numbers. Repeat the daemon's
+        // nftables check here to get the line numbers.
+        let refusal = error.to_string();
+        let Some((director, _)) = refusal.split_once(BEYOND_NFTABLES) else { return Err(error) };
+        let all = match is_keepalived {
+            true => keepalived::nftables_errors(&file.sources(), &Disk),
+            false => document::nftables_errors(name, text),
+        };
+        let lines = with_source_lines(&Vec::from_iter(&all), &[(name, text)]);
+        bail!("{director}{BEYOND_NFTABLES}\n{}", lines.join("\n"))
+    })?;
+    if !args.json && !answer.summary.is_empty() && config.is_some_and(|config| !is_small(&config)) {
+        out::note(&answer.summary);
+    }
+    if cluster.is_some() && !args.dry_run {
+        // The change is made. If this call fails, the daemon's next poll does the same.
+        drop(cluster_file::compare(target, answer.revision));
+    }
+    revisions::print_applied(&answer, name, args.dry_run, args.json)?;
+    if let Some(time) = args.confirm_within.filter(|_| answer.changed && !args.dry_run) {
+        let time = humantime::format_duration(time);
+        out::note(&format!("it is rolled back in {time}, unless you run `leasehold confirm`"));
+    }
+    Ok(())
+}
+
+/// Applies a keepalived.conf. The import adds `rebalance = false`, which the operator can't take out
+/// of such a file. So it is dropped if a member runs a version without that setting.
+fn apply_imported(
+    config: &Config,
+    attempt: impl Fn(&Config) -> anyhow::Result<ApplyResponse>,
+) -> anyhow::Result<ApplyResponse> {
+    /// What such a member says itself, and what a newer leader says of it.
+    const REFUSALS: [&str; 2] = ["unknown field `rebalance`", "runs an earlier version"];
+    attempt(config).or_else(|error| {
+        let mut plain = config.clone();
+        plain.instances.values_mut().for_each(|instance| instance.rebalance = true);
+        if plain == *config || !REFUSALS.iter().any(|text| error.to_string().contains(text)) {
+            return Err(error);
+        }
+        let answer = attempt(&plain)?;
+        out::note(
+            "warning: a member runs an earlier version, so instances may still move between \
+             equal priorities; apply the file again after the upgrade",
+        );
+        Ok(answer)
+    })
+}
+
+/// A file's configuration and `[cluster]` section, as far as it has them.
+pub(crate) fn read_for_diff(path: &Path) -> anyhow::Result<(Option<Config>, Option<ClusterFile>)> {
+    let document = Document::read(path)?;
+    Ok((document.stated_config()?, document.cluster))
+}
+
+/// Applies `config`, with the options in `request`.
+pub(crate) fn submit(
+    target: &Target,
+    config: &Config,
+    request: ApplyRequest,
+) -> anyhow::Result<ApplyResponse> {
+    let request = ApplyRequest { config: serde_json::to_vec(config)?, ..request };
+    let target = if is_small(config) { target } else { &target.with_long_timeout() };
+    send(target, request)
+}
+
+fn send(target: &Target, request: ApplyRequest) -> anyhow::Result<ApplyResponse> {
+    let target = target.revising(request.dry_run);
+    target.ask(async |mut node| with_replication_progress(node.clone(), node.apply(request)).await)
+}
+
+/// Fetches the current configuration and its revision.
+pub(crate) fn fetch_current(target: &Target) -> anyhow::Result<(Config, u64)> {
+    let answer = fetch(target, false, None)?;
+    let (config, faults) = document::parse_toml("the current configuration", &answer.toml);
+    match (config, faults.iter().find(|fault| fault.is_error())) {
+        (Some(config), None) => Ok((config, answer.revision)),
+        (_, Some(fault)) => bail!("{fault}"),
+        (None, None) => bail!("the cluster has no configuration"),
+    }
+}
+
+pub(crate) fn import(args: &Import) -> anyhow::Result<()> {
+    out::data(&document::to_toml(&merge(&args.files, |_| Vec::new())?))
+}
+
+/// Merges each node's keepalived.conf, and prints the warnings. `check` may find further errors.
+pub(crate) fn merge(
+    files: &[(String, PathBuf)],
+    check: fn(&[keepalived::Source<'_>]) -> Vec<Diagnostic>,
+) -> anyhow::Result<Config> {
+    let mut sources = Vec::new();
+    for (node, file) in files {
+        sources.push((node, file.display().to_string(), read(file)?));
+    }
+    let sources: Vec<_> = sources
+        .iter()
+        .map(|(node, file, text)| keepalived::Source { node: Some(node.as_str()), file, text })
+        .collect();
+    let (config, mut diagnostics) = keepalived::to_config(&sources, &Disk);
+    diagnostics.extend(check(&sources));
+    let texts: Vec<_> = sources.iter().map(|source| (source.file, source.text)).collect();
+    let config = accept(config, &diagnostics, &texts)?;
+    if config.instances.is_empty() && config.virtual_servers.is_empty() {
+        let files: Vec<_> = sources.iter().map(|source| source.file).collect();
+        bail!(
+            "{}: error: nothing is configured: there is no vrrp_instance and no virtual_server",
+            files.join(", ")
+        );
+    }
+    for (file, _) in texts.iter().filter(|(_, text)| text.trim().is_empty()) {
+        out::note(&format!(
+            "{file}: warning: the file is empty, so its director will hold nothing"
+        ));
+    }
+    Ok(config)
+}
+
+pub(crate) fn export(target: &Target, args: &Export) -> anyhow::Result<()> {
+    if let Some(node) = &args.keepalived {
+        return export_keepalived(target, args, node);
+    }
+    let mut answer = fetch(target, args.local, args.revision)?;
+    if args.to_cluster_file {
+        return cluster_file::rewrite(target, &answer, args.json);
+    }
+    if args.cluster {
+        answer.toml = cluster_file::whole(target, &answer)?;
+    } else if args.revision.is_none() && !args.json {
+        cluster_file::note_omitted_settings(&answer);
+    }
+    if args.json {
+        let output = serde_json::json!({"revision": answer.revision, "toml": answer.toml});
+        return out::data(&output.to_string());
+    }
+    out::data(&answer.toml)
+}
+
+pub(crate) fn fetch(
+    target: &Target,
+    local: bool,
+    revision: Option<u64>,
+) -> anyhow::Result<ExportResponse> {
+    target.ask(async |mut client| client.export(ExportRequest { local, revision }).await)
+}
+
+/// Prints one director's keepalived.conf, and a note for each setting that keepalived's format
+/// can't express.
+fn export_keepalived(target: &Target, args: &Export, node: &str) -> anyhow::Result<()> {
+    let (name, toml) = match &args.from {
+        Some(file) => (file.display().to_string(), split(&read(file)?).1),
+        None => ("the configuration".to_owned(), fetch(target, args.local, args.revision)?.toml),
+    };
+    let (config, diagnostics) = document::parse_toml(&name, &toml);
+    // Warnings were shown when the configuration was applied.
+    let errors: Vec<_> = diagnostics.into_iter().filter(Diagnostic::is_error).collect();
+    let config = accept(config, &errors, &[(&name, &toml)])?;
+    if args.from.is_some() && config == Config::default() {
+        bail!("{name}: error: nothing is configured, so there is nothing to export");
+    }
+    let named = directors(&config);
+    if !named.is_empty() && !named.contains(node) {
+        let named: Vec<&str> = named.into_iter().collect();
+        out::note(&format!(
+            "{name} does not mention director {node} (it mentions only {}); printing the \
+             settings that apply to any other director",
+            named.join(", ")
+        ));
+    }
+    let written = keepalived::to_keepalived(&config, node)?;
+    for setting in &written.left_out {
+        out::note(&format!("left out of this keepalived.conf: {setting}"));
+    }
+    out::data(&written.text)
+}
+
+/// Every director that a configuration names.
+fn directors(config: &Config) -> BTreeSet<&str> {
+    let of_instances = config.instances.values().flat_map(|instance| instance.directors.keys());
+    of_instances.chain(config.global.router_id.keys()).map(String::as_str).collect()
+}
+
+/// Prints the diagnostics with their source lines, and fails if any is an error. `texts` has each
+/// file's name and content.
+fn accept(
+    config: Option<Config>,
+    diagnostics: &[Diagnostic],
+    texts: &[(&str, &str)],
+) -> anyhow::Result<Config> {
+    let (errors, warnings): (Vec<_>, Vec<_>) =
+        diagnostics.iter().partition(|diagnostic| diagnostic.is_error());
+    let mut errors = with_source_lines(&errors, texts);
+    // The last error becomes the command's error message.
+    let last = errors.pop();
+    for line in with_source_lines(&warnings, texts).iter().chain(&errors) {
+        out::note(line);
+    }
+    match (last, config) {
+        (Some(error), _) => bail!("{error}"),
+        (None, Some(config)) => Ok(config),
+        (None, None) => bail!("the file contains no configuration"),
+    }
+}
+
+fn with_source_lines(diagnostics: &[&Diagnostic], texts: &[(&str, &str)]) -> Vec<String> {
+    Diagnostic::all_marked(diagnostics, |file| match texts.iter().find(|(name, _)| *name == file) {
+        Some((_, text)) => (*text).to_owned(),
+        // Not in `texts`, so it is an included file.
+        None => read(Path::new(file)).unwrap_or_default(),
+    })
+}
+
+/// The size limit of a configuration file; 10,000 virtual servers take a few MB. The limit stops
+/// the read of an endless input, such as a device.
+pub(crate) const MAX_FILE: u64 = 16 << 20;
+
+/// Reads a text file. Invalid UTF-8 is not an error here: the parser reports it later, except in
+/// comments.
+pub(crate) fn read(path: &Path) -> anyhow::Result<String> {
+    let reading = || format!("reading {}", path.display());
+    let file = match path == Path::new("-") {
+        true => std::io::stdin().as_fd().try_clone_to_owned().map(std::fs::File::from),
+        false => std::fs::File::open(path),
+    };
+    let file = file.with_context(reading)?;
+    read_open(&file).with_context(reading)
+}
+
+/// Like [`read`], for an open file. The file may be a pipe, as with a shell's process substitution.
+pub(crate) fn read_open(file: &std::fs::File) -> anyhow::Result<String> {
+    let mut bytes = Vec::new();
+    file.take(MAX_FILE + 1).read_to_end(&mut bytes)?;
+    if u64::try_from(bytes.len()).unwrap_or(u64::MAX) > MAX_FILE {
+        bail!("the file is larger than the limit of {MAX_FILE} bytes");
+    }
+    Ok(text::decode(&bytes))
+}

@@ -1,0 +1,203 @@
+//! `migrate`: the rehearsal beside a running keepalived, and the switch.
+
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+use leasehold_daemon::member::cluster_file::ClusterFile;
+use leasehold_daemon::support::out;
+use leasehold_model::Role;
+use leasehold_node_config::keepalived;
+use leasehold_node_core::changes::migration::{Phase, RehearsedGroup, Report};
+use leasehold_node_core::placement::timers::{
+    SWITCH_BY_HAND_WITHIN, SWITCH_WITHIN, SYSTEMCTL_WITHIN,
+};
+use leasehold_proto::control::migrate_request::Action;
+use leasehold_proto::control::{ApplyRequest, MigrateRequest};
+use leasehold_raft::state::NO_REHEARSAL;
+
+use super::cluster_file;
+use super::config;
+use crate::args::{Migrate, MigrateCommand, Output};
+use crate::support::client::{Target, if_too_old};
+use crate::support::include::Disk;
+use crate::support::progress::with_elapsed_time;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+pub(crate) fn migrate(target: &Target, args: &Migrate) -> anyhow::Result<()> {
+    match args.command {
+        None => rehearse(target, &args.files),
+        Some(MigrateCommand::Status(output)) => status(target, output),
+        Some(MigrateCommand::AllowScripts) => allow_scripts(target),
+        Some(MigrateCommand::Switch { by_hand, ignore_failing_checks }) => {
+            let switch =
+                MigrateRequest { by_hand, ignore_failing_checks, ..request(Action::Switch) };
+            let report = follow(target, call(target, switch)?, by_hand)?;
+            finish(target, &report)
+        }
+        Some(MigrateCommand::Cancel) => cancel(target),
+        Some(MigrateCommand::Forget) => {
+            call(target, request(Action::Forget))?;
+            out::data("a keepalived on a director is no longer reported")
+        }
+    }
+}
+
+fn request(action: Action) -> MigrateRequest {
+    MigrateRequest { action: action.into(), ..MigrateRequest::default() }
+}
+
+fn call(target: &Target, request: MigrateRequest) -> anyhow::Result<Report> {
+    let answer = target.with_long_timeout().ask(async |mut client| {
+        with_elapsed_time("asking the directors", client.migrate(request)).await
+    });
+    Ok(serde_json::from_str(&answer.map_err(if_too_old(cluster_file::OLD_DAEMON))?.json)?)
+}
+
+fn rehearse(target: &Target, files: &[(String, PathBuf)]) -> anyhow::Result<()> {
+    // This fails on a daemon of an earlier version, which would serve the configuration at once.
+    call(target, request(Action::Progress))?;
+    let members = config::fetch(target, false, None)?.cluster_section;
+    let members = ClusterFile::parse("the export".as_ref(), &members)?.members;
+    for (name, _) in files {
+        ensure!(
+            members.iter().any(|member| member.name == *name && member.role == Role::Director),
+            "{name} is not a director; every host that runs keepalived must be one, see `leasehold \
+             member list`"
+        );
+    }
+    let config = config::merge(files, |sources| keepalived::lost_at_stop(sources, &Disk))?;
+    let message = "rehearsal of keepalived's files".to_owned();
+    config::submit(
+        target,
+        &config,
+        ApplyRequest { rehearse: true, message, ..Default::default() },
+    )?;
+    write_cluster_file(target)?;
+    show_rehearsal(target)
+}
+
+/// Makes this host's cluster file match the cluster, if it has such a file.
+fn write_cluster_file(target: &Target) -> anyhow::Result<()> {
+    if !cluster_file::locate(target, None).is_ok_and(|path| path.exists()) {
+        return Ok(());
+    }
+    cluster_file::rewrite(target, &config::fetch(target, false, None)?, false).context(
+        "the cluster has the change, but its file needs `leasehold export --to-cluster-file`",
+    )
+}
+
+fn allow_scripts(target: &Target) -> anyhow::Result<()> {
+    let scripts = Vec::from_iter(call(target, request(Action::Progress))?.scripts);
+    call(target, MigrateRequest { scripts: scripts.clone(), ..request(Action::AllowScripts) })?;
+    out::text(section("Allowed:", &scripts).trim_start())?;
+    show_rehearsal(target)
+}
+
+fn show_rehearsal(target: &Target) -> anyhow::Result<()> {
+    out::data(&render(&call(target, request(Action::Judge))?))
+}
+
+fn status(target: &Target, output: Output) -> anyhow::Result<()> {
+    let report = call(target, request(Action::Judge))?;
+    ensure!(report.phase != Phase::None || output.json, NO_REHEARSAL);
+    out::data(&if output.json { serde_json::to_string(&report)? } else { render(&report) })?;
+    ensure!(report.passes || report.phase == Phase::Done, "the cluster is not ready to switch");
+    Ok(())
+}
+
+/// Shows the progress of the switch, and returns its last report. The directors need no terminal.
+fn follow(target: &Target, mut report: Report, by_hand: bool) -> anyhow::Result<Report> {
+    let limit = if by_hand { SWITCH_BY_HAND_WITHIN } else { SWITCH_WITHIN };
+    let until = Instant::now() + limit + SYSTEMCTL_WITHIN * 2;
+    if by_hand && !report.unseen.is_empty() {
+        out::note(&format!(
+            "no keepalived is visible on {}; if it runs there, as in another container, stop and \
+             disable it there FIRST",
+            report.unseen.join(" and ")
+        ));
+    }
+    let mut shown = String::new();
+    while matches!(report.phase, Phase::Switch | Phase::Restore | Phase::Takeover) {
+        let line = match by_hand && report.phase == Phase::Switch {
+            true => {
+                format!("now stop and disable keepalived on {}", report.waiting_for.join(" and "))
+            }
+            false => report.summary(),
+        };
+        ensure!(Instant::now() < until, "{}; see `leasehold status`", report.summary());
+        if line != shown && report.phase != Phase::Takeover {
+            out::note(&line);
+        }
+        shown = line;
+        std::thread::sleep(POLL_INTERVAL);
+        report = call(target, request(Action::Progress)).context(
+            "the switch goes on, so check `leasehold migrate status` on another director",
+        )?;
+    }
+    Ok(report)
+}
+
+fn finish(target: &Target, report: &Report) -> anyhow::Result<()> {
+    if report.phase != Phase::Done {
+        let why = report.failure.as_deref().unwrap_or("the rehearsal was cancelled");
+        bail!("the switch was given up: {why}; check that keepalived runs on all of its hosts");
+    }
+    out::data(&report.summary())?;
+    super::wait::wait(target, SWITCH_WITHIN, Output { json: false })
+}
+
+fn cancel(target: &Target) -> anyhow::Result<()> {
+    let report = follow(target, call(target, request(Action::Cancel))?, false)?;
+    ensure!(report.phase != Phase::Done, "it is too late to cancel: {}", report.summary());
+    let ended = if report.phase == Phase::None {
+        write_cluster_file(target)?;
+        "the rehearsal has ended"
+    } else {
+        "the switch was given up, and the rehearsal goes on"
+    };
+    out::data(&format!("{ended}; check that keepalived runs on all of its hosts"))
+}
+
+fn render(report: &Report) -> String {
+    let failure = section("The last switch was given up:", &report.failure);
+    if report.phase != Phase::Rehearsal {
+        return format!("{}\n{failure}", report.summary());
+    }
+    let group = |RehearsedGroup { name, vips, keepalived, leasehold }: &RehearsedGroup| {
+        let vips = Vec::from_iter(vips.iter().map(ToString::to_string)).join(", ");
+        let [now, then] =
+            [keepalived, leasehold].map(|name| name.as_deref().unwrap_or("no director"));
+        match report.scripts.is_empty() {
+            true => {
+                format!("{name} ({vips}): keepalived has it on {now}, and {then} would hold it")
+            }
+            false => format!("{name} ({vips}): keepalived has it on {now}"),
+        }
+    };
+    let next = if report.passes {
+        "The rehearsal passes. To take over, run `leasehold migrate switch`."
+    } else if !report.scripts.is_empty() {
+        "Make sure that these scripts change nothing, and run `leasehold migrate allow-scripts`."
+    } else if report.problems.is_empty() {
+        "If keepalived finds the same, run `leasehold migrate switch --ignore-failing-checks`."
+    } else {
+        "Repair that on the host, or edit the cluster file and run `leasehold reload`."
+    };
+    let parts = [
+        section("Rehearsal:", report.groups.iter().map(group)),
+        section("Differences from keepalived:", &report.differences),
+        failure,
+        section("Failing checks:", &report.failing_checks),
+        section("Problems:", &report.problems),
+        section("Scripts that have not run:", &report.scripts),
+    ];
+    format!("{}\n{next}", parts.concat().trim_start())
+}
+
+/// Empty without `lines`.
+fn section(heading: &str, lines: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    let lines = Vec::from_iter(lines.into_iter().map(|line| format!("  {}\n", line.as_ref())));
+    if lines.is_empty() { String::new() } else { format!("\n{heading}\n{}", lines.concat()) }
+}

@@ -1,0 +1,65 @@
+//! `ok-to-stop`: succeeds only if the quorum and every VIP survive the stop of a member.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{bail, ensure};
+use leasehold_daemon::support::out;
+use leasehold_node_core::observability::status::Status;
+use leasehold_node_core::quorum::ok_to_stop::Objection;
+use serde_json::json;
+
+use super::show;
+use crate::args::OkToStop;
+use crate::support::client::Target;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How long an election or a move may delay the answer, without `--wait`.
+const SETTLES_WITHIN: Duration = Duration::from_secs(3);
+
+pub(crate) fn ok_to_stop(target: &Target, args: OkToStop) -> anyhow::Result<()> {
+    let OkToStop { mut node, wait, timeout, output } = args;
+    let until = Instant::now() + if wait { timeout } else { SETTLES_WITHIN };
+    let objections = loop {
+        let objections = match fetch(target) {
+            Ok(status) => judge(&status, node.get_or_insert_with(|| status.own_name().to_owned()))?,
+            Err(error) => vec![Objection::firm(format!("{error:#}"))],
+        };
+        let may_end = wait || objections.iter().any(|objection| objection.is_transient);
+        if objections.is_empty() || !may_end || Instant::now() >= until {
+            break objections;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    };
+    let reasons: Vec<_> = objections.into_iter().map(|objection| objection.reason).collect();
+    if output.json {
+        out::data(
+            &json!({ "node": node, "ok": reasons.is_empty(), "reasons": reasons }).to_string(),
+        )?;
+    }
+    let name = node.as_deref().unwrap_or("this member");
+    match reasons.as_slice() {
+        [] if output.json => Ok(()),
+        [] => out::data(&format!("ok to stop {name}: the quorum and every VIP survive")),
+        [only] => bail!("do not stop {name}: {only}"),
+        [first, rest @ ..] => {
+            bail!("do not stop {name}: {first} (--json lists {} more)", rest.len())
+        }
+    }
+}
+
+fn fetch(target: &Target) -> anyhow::Result<Status> {
+    let status = show::fetch(target)?;
+    ensure!(status.health.is_some(), "the daemon's version is too old to tell");
+    Ok(status)
+}
+
+fn judge(status: &Status, node: &str) -> anyhow::Result<Vec<Objection>> {
+    let members = status.member_names();
+    ensure!(
+        members.contains(&node) || status.uncertainty().is_some(),
+        "no member is named {node:?}; the members are {}",
+        members.join(", ")
+    );
+    Ok(status.objections(node))
+}

@@ -1,0 +1,151 @@
+//! `init`, `join` and `secret`: each writes its files and exits. Apart from `secret rotate`, a second
+//! run changes nothing.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, anyhow, ensure};
+use leasehold_daemon::member::dial;
+use leasehold_daemon::member::own_address;
+use leasehold_daemon::support::out;
+use leasehold_model::{NodeId, Role};
+use leasehold_proto::peer::JoinResponse;
+use leasehold_proto::peer::admission_client::AdmissionClient;
+use leasehold_raft::identity::{
+    Addresses, Founded, Identity, PendingJoin, Settings, SharedSecret, Token, complete_join, found,
+    prepare_join,
+};
+use leasehold_raft::lease::Timing;
+use tonic::Code;
+
+use super::config;
+use super::member_address;
+use crate::args::{Init, Join, Output, Secret};
+use crate::support::client::Target;
+use crate::support::units::how_to_start;
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
+
+pub(crate) fn init(data_dir: &Path, args: &Init) -> anyhow::Result<()> {
+    let addresses = Addresses::from(&args.addresses);
+    if let Ok((settings, _)) = Identity::read(data_dir)
+        && (settings.node, &settings.name, settings.addresses())
+            == (NodeId(1), &args.name, addresses.clone())
+    {
+        return print_existing(&settings, args.output);
+    }
+    own_address::check_reachable(&addresses.listen)?;
+    let missing = own_address::check_here(&addresses.listen);
+    let timing = leasehold_daemon::member::timing::initial(Timing::profile(args.profile));
+    let founded = found(data_dir, &args.name, addresses, timing)?;
+    if missing.is_err() {
+        let name = &args.name;
+        out::note(&format!(
+            "warning: this machine does not have the address in --listen; add it, or correct it \
+             with `leasehold member address {name} HOST:PORT`"
+        ));
+    }
+    let (name, Founded { node, cluster, .. }, next) = (&args.name, founded, how_to_start(data_dir));
+    let message = format!("{name} is node {node} of the new cluster {cluster}; next: {next}");
+    out::done(&message, true, args.output.json)
+}
+
+/// Prints the result of an `init` or `join` that had already been run.
+pub(crate) fn print_existing(settings: &Settings, output: Output) -> anyhow::Result<()> {
+    let Settings { name, node, cluster, .. } = settings;
+    let message = format!("nothing changed: {name} is already node {node} of cluster {cluster}");
+    out::done(&message, false, output.json)
+}
+
+pub(crate) fn join(target: &Target, args: &Join) -> anyhow::Result<()> {
+    let token: Token = match &args.token_file {
+        Some(file) => config::read(file)?.parse().context("--token-file")?,
+        None => args.token.as_deref().unwrap_or_default().parse().context("--token")?,
+    };
+    if member_address::rejoin(target, args, &token)? {
+        return Ok(());
+    }
+    let (data_dir, addresses) = (target.data_dir(), Addresses::from(&args.addresses));
+    own_address::check_reachable(&addresses.listen)?;
+    own_address::check_here(&addresses.listen).context("--listen")?;
+    let pending = prepare_join(data_dir, &args.name, addresses, token)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let answer = runtime.block_on(request_admission(&pending, args))?;
+    let directory = complete_join(pending, answer)?;
+    let Settings { name, node, role, cluster, peers, .. } = directory.settings();
+    if peers.len() == 2 && *role == Role::Director {
+        out::note(
+            "note: a pair needs a witness or an arbiter to survive its holder's death; see pair.md in \
+             the manual",
+        );
+    }
+    let next = how_to_start(data_dir);
+    let message = format!("{name} is node {node}, a {role}, of cluster {cluster}; next: {next}");
+    out::done(&message, true, args.output.json)
+}
+
+/// With `--wait`, repeats the request for as long as it certainly had no effect.
+async fn request_admission(pending: &PendingJoin, args: &Join) -> anyhow::Result<JoinResponse> {
+    let (peer, until) = (&args.peer, Instant::now() + args.wait.unwrap_or_default());
+    let endpoint = pending.endpoint(peer)?;
+    let endpoint = endpoint.connect_timeout(Duration::from_secs(5)).timeout(JOIN_TIMEOUT);
+    loop {
+        let why = match dial::from_command(endpoint.clone()).await {
+            Err(error) => {
+                anyhow!("{peer} does not answer as a member of the token's cluster: {error}")
+            }
+            Ok(channel) => match AdmissionClient::new(channel).join(pending.request()).await {
+                Ok(answer) => return Ok(answer.into_inner()),
+                Err(status) => {
+                    let why = anyhow!("{peer} refused the join: {}", status.message());
+                    if ![Code::Unavailable, Code::ResourceExhausted].contains(&status.code()) {
+                        return Err(why);
+                    }
+                    why
+                }
+            },
+        };
+        if Instant::now() >= until {
+            return Err(why);
+        }
+        tokio::time::sleep(RETRY_INTERVAL).await;
+    }
+}
+
+pub(crate) fn secret(command: &Secret) -> anyhow::Result<()> {
+    match command {
+        Secret::Create { file, output } if file.exists() => {
+            SharedSecret::read(file)?;
+            let shown = file.display();
+            let message = format!(
+                "nothing changed: {shown} already has a secret; to replace it, run `leasehold \
+                 secret rotate {shown}`"
+            );
+            out::done(&message, false, output.json)
+        }
+        Secret::Create { file, output } => {
+            SharedSecret::create(file)?;
+            let message = format!("the secret is in {}; copy it to every director", file.display());
+            out::done(&message, true, output.json)
+        }
+        Secret::Rotate { file, output } => {
+            let shown = file.display();
+            ensure!(file.is_file(), "{shown} is not a file; give the path of the secret");
+            // A slip of the path must not overwrite the cluster file.
+            ensure!(
+                config::read(file)?.trim().lines().count() <= 1,
+                "{shown} has several lines, so it may not be a secret; if it is, delete it and run \
+                 `leasehold secret create {shown}`"
+            );
+            SharedSecret::rotate(file)?;
+            let message = format!(
+                "the new secret is in {shown}; copy it to every director, give each witness the \
+                 output of `leasehold secret witness {shown}`, and restart that witness"
+            );
+            out::done(&message, true, output.json)
+        }
+        Secret::Witness { file } => out::data(SharedSecret::read(file)?.reveal_for_witness()),
+    }
+}

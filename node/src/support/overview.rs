@@ -1,0 +1,441 @@
+//! Renders the status as text: the verdict first, then the tables.
+
+use std::collections::BTreeMap;
+
+use leasehold_daemon::support::utc::utc;
+use leasehold_model::Code;
+use leasehold_node_core::observability::events::{describe_outage, time_of_day};
+use leasehold_node_core::observability::status::{
+    Check, Cluster, Instance, Member, Priority, RealServer, Status, VirtualServer,
+};
+use leasehold_raft::clock::unix_ms;
+use leasehold_raft::state::{FORMAT, Outage, Precision};
+
+use super::sheet::{Cell, Sheet, Tone, heading, plain};
+use crate::commands::health;
+
+/// Without `--all`, each list has at most this many lines, so that the status fits a screen.
+const LINES_MAX: usize = 12;
+
+pub(crate) fn status(sheet: &mut Sheet, status: &Status, shows_all: bool) {
+    let limit = if shows_all { usize::MAX } else { LINES_MAX };
+    health::render(sheet, status, limit / 2);
+    sheet.gap();
+    let cluster = &status.cluster;
+    let (shown, hidden) =
+        shorten(&status.instances, limit, |_| 1, |instance| instance.unserved.is_some());
+    instances(sheet, &shown, cluster);
+    note_hidden(sheet, hidden, "instances");
+    adverts(sheet, &shown, status);
+    sheet.gap();
+    nodes(sheet, &status.nodes);
+    let rows = |server: &VirtualServer| 1 + server.real_servers.len();
+    let has_fault = |server: &VirtualServer| {
+        !server.quorum
+            || server.real_servers.iter().any(|real| !["up", "unknown"].contains(&&*real.state))
+    };
+    let (shown, hidden) = shorten(&status.virtual_servers, limit, rows, has_fault);
+    let stated = status.conditions().iter().take(limit / 2);
+    let stated: Vec<_> = stated.map(|condition| condition.reason.as_str()).collect();
+    tracked(sheet, status, limit, &stated);
+    virtual_servers(sheet, &shown, &stated);
+    note_hidden(sheet, hidden, "virtual servers");
+    sheet.gap();
+    let Cluster { id, term, revision, .. } = cluster;
+    let leader = leader(cluster);
+    let armed = if cluster.armed { "  armed" } else { "" };
+    let line =
+        format!("cluster {id}  revision {revision}  term {term}  Raft leader {leader}{armed}");
+    sheet.line(Tone::Dim, &line);
+}
+
+/// The items of `list` that fit into `limit` rows, and the number of the others. If not all fit,
+/// the items with a fault come first. The first item is always shown.
+fn shorten<T>(
+    list: &[T],
+    limit: usize,
+    rows: fn(&T) -> usize,
+    has_fault: fn(&T) -> bool,
+) -> (Vec<&T>, usize) {
+    let mut items: Vec<&T> = list.iter().collect();
+    if list.iter().map(rows).sum::<usize>() > limit {
+        items.retain(|item| has_fault(item));
+        items.extend(list.iter().filter(|item| !has_fault(item)));
+        let mut used = 0;
+        let fitting = items.iter().take_while(|item| {
+            used += rows(item);
+            used < limit
+        });
+        items.truncate(fitting.count().max(1));
+    }
+    let hidden = list.len() - items.len();
+    (items, hidden)
+}
+
+fn note_hidden(sheet: &mut Sheet, count: usize, noun: &str) {
+    if count > 0 {
+        sheet.line(Tone::Dim, &format!("and {count} more {noun}: see `leasehold status --all`"));
+    }
+}
+
+/// The leader's name. If there is no leader, says so and names the last known leader.
+fn leader(cluster: &Cluster) -> String {
+    if let Some(leader) = &cluster.leader {
+        return leader.clone();
+    }
+    let none = "none: no quorum, or an election in progress";
+    match (&cluster.last_leader, cluster.leader_heard_ms_ago) {
+        (Some(last), Some(ago)) => {
+            format!("{none} (last {last}, {}.{} s ago)", ago / 1000, ago % 1000 / 100)
+        }
+        (Some(_) | None, _) => none.to_owned(),
+    }
+}
+
+pub(crate) fn nodes(sheet: &mut Sheet, nodes: &[Member]) {
+    let mut rows = vec![heading(["NODE", "ID", "ROLE", "VOTER", "STATE", "ADDRESS", "VERSION"])];
+    for node in nodes {
+        let absent = node.absent.as_ref();
+        let state = match node.state.as_str() {
+            _ if absent.is_some_and(|absent| absent.stopped) => "stopped",
+            "silent" => "unreachable",
+            state => state,
+        };
+        let since = absent.map(|absent| format!("  since {}", time_of_day(absent.since_unix_ms)));
+        let version = match (node.version.as_deref(), node.format) {
+            (Some(version), _) => version,
+            (None, Some(format)) if format < FORMAT => "older",
+            (None, _) => "-",
+        };
+        rows.push([
+            plain(&node.name),
+            plain(node.id.to_string()),
+            plain(node.role.map_or_else(|| "-".to_owned(), |role| role.to_string())),
+            plain(match (node.voter, node.has_vote) {
+                (true, Some(false)) => "not now",
+                (true, _) => "yes",
+                (false, _) => "no",
+            }),
+            match state == "up" && node.troubles.as_ref().is_some_and(|all| !all.is_empty()) {
+                true => (Tone::Warning, state.to_owned()),
+                false => state_cell(state),
+            },
+            plain(&node.address),
+            // One cell for both, so that the row fits the table's width.
+            plain(format!("{version}{}", since.unwrap_or_default())),
+        ]);
+    }
+    sheet.table(&rows);
+}
+
+fn instances(sheet: &mut Sheet, instances: &[&Instance], cluster: &Cluster) {
+    // Such a member can't tell who serves.
+    let is_cut_off = cluster.no_quorum.as_ref().is_some_and(|lost| lost.others_may_serve);
+    let mut rows = vec![heading(["INSTANCE", "HOLDER", "STATE", "PRIORITIES", "VIPS"])];
+    for instance in instances {
+        let holders = instance.holders.as_ref().filter(|all| !all.is_empty());
+        let holders = holders.map(|all| all.join(",")).or_else(|| instance.holder.clone());
+        let (tone, mut state) = state_cell(if is_cut_off { "unknown" } else { state(instance) });
+        match &instance.pin {
+            Some(_) if instance.holder == instance.pin => state += ", pinned",
+            Some(pin) => state += &format!(", pinned to {pin}"),
+            None => {}
+        }
+        state.extend(cluster.pause.is_some().then_some(", paused"));
+        rows.push([
+            plain(&instance.name),
+            plain(holders.as_deref().unwrap_or("-")),
+            (tone, state),
+            plain(priorities(instance)),
+            plain(instance.vips.join(" ")),
+        ]);
+    }
+    sheet.table(&rows);
+    outages(sheet, instances, if is_cut_off { "not known to be served" } else { "down" });
+}
+
+/// One line for all instances whose running outages read the same.
+fn outages(sheet: &mut Sheet, instances: &[&Instance], state: &str) {
+    let mut names: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for instance in instances {
+        let Some(ms) = instance.outage_ms else { continue };
+        let precision = instance.outage_precision.unwrap_or(Precision::About);
+        names.entry(describe_outage(Outage { ms, precision })).or_default().push(&instance.name);
+    }
+    for (length, names) in names {
+        sheet.line(Tone::Bad, &format!("{}: {state} for {length}", names.join(", ")));
+    }
+}
+
+/// An instance's state. The holder reports `held` and the other members `assigned`, and both are
+/// shown as `served`.
+fn state(instance: &Instance) -> &str {
+    match instance.state.as_str() {
+        _ if instance.unserved.is_some() && instance.holder.is_some() => "unserved",
+        "held" | "assigned" => "served",
+        state => state,
+    }
+}
+
+/// The directors that have a priority, with what tracking adds: `ds1=150-60 ds2=100`.
+fn priorities(instance: &Instance) -> String {
+    let describe = |(director, priority): (&String, &Priority)| {
+        let configured = Some(i16::from(priority.configured)).filter(|number| *number > 0)?;
+        Some(match priority.effective.map_or(0, |effective| i16::from(effective) - configured) {
+            0 => format!("{director}={configured}"),
+            delta => format!("{director}={configured}{delta:+}"),
+        })
+    };
+    let all = instance.priorities.iter().filter_map(describe);
+    all.reduce(|all, next| format!("{all} {next}")).unwrap_or_else(|| "-".to_owned())
+}
+
+/// Lists problems with the VRRP adverts that this node receives and sends.
+fn adverts(sheet: &mut Sheet, instances: &[&Instance], status: &Status) {
+    for instance in instances {
+        let Instance { name, vrrp: Some(vrrp), .. } = instance else { continue };
+        let is_explained = status.conditions().iter().any(|condition| {
+            condition.code == Code::InterfaceDown
+                && condition.members.contains(status.own_name())
+                && condition.instances.contains(name)
+        });
+        let unsent = vrrp.unsent.as_ref().filter(|_| !is_explained);
+        let unsent = unsent.map(|why| format!("adverts are not being sent: {why}"));
+        let dropped = vrrp.dropped.iter();
+        let dropped = dropped.map(|(reason, count)| format!("adverts dropped ({reason}): {count}"));
+        for text in unsent.into_iter().chain(dropped) {
+            sheet.gap();
+            sheet.line(Tone::Warning, &format!("{name}: {text}"));
+        }
+    }
+}
+
+/// Adds the table of the items that this member tracks, without the reasons that are `stated` above.
+fn tracked(sheet: &mut Sheet, status: &Status, limit: usize, stated: &[&str]) {
+    if status.tracked.is_empty() {
+        return;
+    }
+    let has_fault = |check: &Check| !["passed", "read"].contains(&&*check.result);
+    let (shown, hidden) = shorten(&status.tracked, limit, |_| 1, has_fault);
+    let mut rows = vec![heading(["TRACKED HERE", "RESULT", "SINCE (UTC)", "TOOK", "DETAIL"])];
+    for check in shown {
+        let item = format!("{} {}", check.kind, check.name.as_deref().unwrap_or_default());
+        let is_new =
+            |why: &&str| !stated.iter().any(|line| line.contains(&item) && line.contains(why));
+        rows.push([
+            plain(&item),
+            state_cell(&check.result),
+            plain(since(check).as_deref().unwrap_or("-")),
+            plain(check.duration_ms.map_or_else(|| "-".to_owned(), |ms| format!("{ms} ms"))),
+            plain(check.detail.as_deref().filter(is_new).unwrap_or_default()),
+        ]);
+    }
+    sheet.gap();
+    sheet.table(&rows);
+    note_hidden(sheet, hidden, "tracked items");
+}
+
+/// Since when a check has had its result, in UTC: the time within the last day, and else the date.
+fn since(check: &Check) -> Option<String> {
+    let since = check.since_unix_ms?;
+    let is_recent = unix_ms().saturating_sub(since) < 24 * 3_600_000;
+    utc(since).split(' ').nth(usize::from(is_recent)).map(str::to_owned)
+}
+
+/// Adds the table of virtual servers, each followed by one row per real server. It does not repeat
+/// the faults that are `stated` above it.
+pub(crate) fn virtual_servers(sheet: &mut Sheet, servers: &[&VirtualServer], stated: &[&str]) {
+    let mut rows =
+        vec![heading(["VIRTUAL SERVER", "FWD", "WEIGHT", "STATE", "ACT/INACT", "CHECKS (UTC)"])];
+    let count = |value: Option<u32>| value.map_or_else(|| "-".to_owned(), |n| n.to_string());
+    let bare = |name: String, state: &str, note: &str| {
+        [plain(name), plain(""), plain(""), state_cell(state), plain(""), plain(note)]
+    };
+    for server in servers {
+        let name = format!("{} {}", server.name, server.scheduler);
+        rows.push(if server.quorum {
+            bare(name, server.state.as_deref().unwrap_or("up"), "")
+        } else {
+            bare(name, "down", "too few real servers")
+        });
+        for real in &server.real_servers {
+            let (results, remarks) = (check_results(real, stated), remarks(real));
+            rows.push([
+                plain(format!("  -> {}", real.address)),
+                plain(&real.forward),
+                plain(real.weight.to_string()),
+                state_cell(&real.state),
+                plain(format!("{}/{}", count(real.active), count(real.inactive))),
+                plain(if remarks.is_empty() { &results } else { &remarks }),
+            ]);
+            if !remarks.is_empty() && !results.is_empty() && real.checks > 0 {
+                rows.push(bare("     checks".to_owned(), "", &results));
+            }
+        }
+        if let Some(sorry) = &server.sorry_server {
+            let state = match server.state.as_deref() {
+                Some("unknown") => "unknown",
+                _ if sorry.serves => "serving",
+                _ => "unused",
+            };
+            rows.push(bare(format!("  -> {}", sorry.address), state, "(sorry server)"));
+        }
+    }
+    if rows.len() > 1 {
+        sheet.gap();
+        sheet.table(&rows);
+    }
+}
+
+/// The result of each of the real server's checks, or why there is none.
+fn check_results(real: &RealServer, stated: &[&str]) -> String {
+    let subject = format!("real server {} ", real.address);
+    let is_new =
+        |why: &&str| !stated.iter().any(|line| line.starts_with(&subject) && line.ends_with(why));
+    let describe = |check: &Check| {
+        let mut text = format!("{} {}", check.kind, check.result);
+        text.extend(since(check).map(|since| format!(" since {since}")));
+        text.extend(check.detail.as_deref().filter(is_new).map(|why| format!(": {why}")));
+        text
+    };
+    let mut notes: Vec<_> = real.check_results.iter().map(describe).collect();
+    if notes.is_empty() {
+        let note = match real.why.as_deref() {
+            Some(why) => Some(why).filter(is_new),
+            None if real.checks == 0 => Some("no check"),
+            None => (real.state == "unknown").then_some("ask the holder"),
+        };
+        notes.extend(note.map(str::to_owned));
+    }
+    notes.join("; ")
+}
+
+/// Any override of the real server, and which directors disagree on its health.
+fn remarks(real: &RealServer) -> String {
+    let mut notes = Vec::new();
+    if let Some(setting) = &real.r#override {
+        notes.push(format!("override: {setting}"));
+    }
+    let down: Vec<_> = real.down_for.iter().map(|failed| failed.director.as_str()).collect();
+    if !down.is_empty() && !real.up_for.is_empty() {
+        notes.push(format!("down for {}, up for {}", down.join(" "), real.up_for.join(" ")));
+    }
+    notes.join("; ")
+}
+
+fn state_cell(state: &str) -> Cell {
+    let tone = match state {
+        "up" | "served" | "passed" => Tone::Good,
+        "unreachable" | "down" | "unassigned" | "unserved" => Tone::Bad,
+        "unknown" | "unused" | "joining" | "pending" | "read" => Tone::Plain,
+        _ => Tone::Warning,
+    };
+    (tone, state.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn typed<T: serde::de::DeserializeOwned>(json: Value) -> T {
+        serde_json::from_value(json).unwrap()
+    }
+
+    #[test]
+    fn an_unreachable_leader_is_shown_as_the_last_leader() {
+        let shown = |leader: Value, last: Value, ago: Value| {
+            let cluster =
+                json!({"leader": leader, "last_leader": last, "leader_heard_ms_ago": ago});
+            super::leader(&typed(cluster))
+        };
+        assert_eq!(shown(json!("ds1"), json!("ds1"), json!(80)), "ds1");
+        let none = "none: no quorum, or an election in progress";
+        let last = format!("{none} (last ds1, 12.3 s ago)");
+        assert_eq!(shown(Value::Null, json!("ds1"), json!(12_345)), last);
+        assert_eq!(shown(Value::Null, Value::Null, Value::Null), none);
+    }
+
+    #[test]
+    fn a_real_server_is_shown_with_its_override_and_disagreeing_directors() {
+        let real = |address: &str, setting: Value, down: Value, up: Value| {
+            json!({"address": address, "forward": "DR", "weight": 1, "state": "up",
+                   "checks": 1, "active": 0, "inactive": null, "override": setting,
+                   "down_for": down, "up_for": up})
+        };
+        let refused = json!([{"director": "ds1", "why": "refused"}]);
+        let real_servers = [
+            json!({"address": "10.0.0.7:53", "forward": "DR", "state": "down", "why": "refused"}),
+            real("10.0.0.8:53", json!("weight 5"), refused.clone(), json!(["ds2", "ds3"])),
+            real("10.0.0.9:53", json!("drain"), refused.clone(), json!([])),
+        ];
+        let server = json!({
+            "name": "192.168.1.100:53/udp", "scheduler": "wlc", "quorum": true,
+            "real_servers": real_servers,
+        });
+        let mut sheet = Sheet::default();
+        virtual_servers(&mut sheet, &[&typed(server)], &[]);
+        assert_eq!(
+            sheet.text,
+            "\
+VIRTUAL SERVER            FWD  WEIGHT  STATE  ACT/INACT  CHECKS (UTC)
+192.168.1.100:53/udp wlc               up
+  -> 10.0.0.7:53          DR   0       down   -/-        refused
+  -> 10.0.0.8:53          DR   1       up     0/-
+     override: weight 5; down for ds1, up for ds2 ds3
+  -> 10.0.0.9:53          DR   1       up     0/-        override: drain
+"
+        );
+    }
+
+    #[test]
+    fn a_healthy_instance_is_served_on_every_member() {
+        let cases = [
+            (json!({"state": "held", "lease_ms_left": 812}), "served"),
+            (json!({"holder": "ds1", "state": "assigned"}), "served"),
+            (json!({"holder": "ds1", "state": "assigned", "unserved": "why"}), "unserved"),
+            (json!({"state": "unassigned", "unserved": "why"}), "unassigned"),
+        ];
+        for (instance, shown) in cases {
+            assert_eq!(state(&typed(instance)), shown);
+        }
+    }
+
+    #[test]
+    fn two_hundred_instances_fit_a_screen_with_the_unserved_first() {
+        let instance = |nth: usize| {
+            let unserved = (nth == 150).then_some("why");
+            json!({"name": format!("VI_{nth}"), "state": "assigned", "unserved": unserved})
+        };
+        let nodes = [json!({}), json!({}), json!({})];
+        let document =
+            typed(json!({"nodes": nodes, "instances": Vec::from_iter((0..200).map(instance))}));
+        let text = |shows_all| {
+            let mut sheet = Sheet::default();
+            status(&mut sheet, &document, shows_all);
+            sheet.text
+        };
+        let (short, whole) = (text(false), text(true));
+        assert!(short.lines().count() <= 24 && short.contains("and 189 more"), "{short}");
+        assert!(short.find("VI_150").unwrap() < short.find("VI_0").unwrap(), "{short}");
+        assert_eq!(whole.matches("VI_").count(), 200);
+    }
+
+    #[test]
+    fn a_member_that_does_not_respond_is_unreachable() {
+        let mut sheet = Sheet::default();
+        nodes(&mut sheet, &[typed(json!({"name": "ds2", "state": "silent"}))]);
+        assert!(sheet.text.contains("unreachable"), "{}", sheet.text);
+    }
+
+    #[test]
+    fn a_virtual_server_with_too_few_real_servers_is_down() {
+        let server = json!({"name": "192.168.1.100:80", "scheduler": "rr", "quorum": false});
+        let mut sheet = Sheet::default();
+        virtual_servers(&mut sheet, &[&typed(server)], &[]);
+        let text = sheet.text;
+        assert!(text.contains("down") && text.contains("too few real servers"), "{text}");
+        assert!(!text.contains("quorum"), "{text}");
+    }
+}

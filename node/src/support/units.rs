@@ -1,0 +1,116 @@
+//! The packaged systemd units: which unit has a data directory, and how to start its daemon.
+
+use std::path::{Path, PathBuf};
+
+use leasehold_daemon::member::cluster_file::{ClusterFile, DEFAULT_PATH};
+use leasehold_raft::identity::Directory;
+
+use crate::args::DATA_DIR;
+use crate::commands::run::default_cluster_file;
+
+/// The directories in which the units may be installed.
+const UNIT_DIRS: [&str; 4] = [
+    "/etc/systemd/system",
+    "/usr/local/lib/systemd/system",
+    "/usr/lib/systemd/system",
+    "/lib/systemd/system",
+];
+
+/// Has a data directory for each instance of `leasehold-witness@.service`.
+const WITNESS_DATA_DIRS: &str = "/var/lib/leasehold-witness";
+
+/// The command that starts the daemon for `data_dir` on this machine.
+pub(crate) fn how_to_start(data_dir: &Path) -> String {
+    start_command(data_dir, installed_unit(data_dir).as_deref())
+}
+
+/// What to do if no daemon answers in `data_dir`.
+pub(crate) fn advice_without_daemon(data_dir: &Path) -> String {
+    let is_unused = data_dir == Path::new(DATA_DIR)
+        && !Directory::is_occupied(data_dir)
+        && !Path::new(DEFAULT_PATH).exists();
+    let witnesses = std::fs::read_dir(WITNESS_DATA_DIRS).into_iter().flatten().flatten();
+    if is_unused && let Some(witness) = witnesses.map(|entry| entry.path()).min() {
+        return format!("for this host's witness, add --data-dir {}", witness.display());
+    }
+    if let Some(error) = obstacle_to_first_start(data_dir) {
+        return format!("it cannot start: {error:#}");
+    }
+    match installed_unit(data_dir) {
+        Some(unit) => format!(
+            "start it with `systemctl start {unit}`; if it does not stay up, see `journalctl -u \
+             {unit}`"
+        ),
+        None => "start it with `leasehold run`, or check --data-dir".to_owned(),
+    }
+}
+
+/// What is wrong with the cluster file or the secret of a host that is not a member yet.
+fn obstacle_to_first_start(data_dir: &Path) -> Option<anyhow::Error> {
+    // Other users can't read what the daemon can.
+    let path = file_of_empty_host(data_dir).filter(|_| nix::unistd::geteuid().is_root())?;
+    ClusterFile::read(&path).and_then(|file| file.config().and_then(|_| file.secret())).err()
+}
+
+/// The cluster file by which the daemon of `data_dir` has yet to become a member, if any.
+pub(crate) fn file_of_empty_host(data_dir: &Path) -> Option<PathBuf> {
+    cluster_file(data_dir).filter(|path| path.exists() && !Directory::is_occupied(data_dir))
+}
+
+/// The cluster file that a unit uses with `data_dir`. It need not exist.
+pub(crate) fn cluster_file(data_dir: &Path) -> Option<PathBuf> {
+    witness_file(data_dir).or_else(|| default_cluster_file(data_dir))
+}
+
+/// The cluster file of the instance of `leasehold-witness@.service` that has `data_dir`, if any.
+pub(crate) fn witness_file(data_dir: &Path) -> Option<PathBuf> {
+    let default = Path::new(DEFAULT_PATH);
+    Some(default.with_file_name(witness_instance(data_dir)?).join(default.file_name()?))
+}
+
+fn witness_instance(data_dir: &Path) -> Option<String> {
+    // For a dynamic user, systemd links the data directory to another place, at the first start.
+    let resolve = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+    let data_dir = resolve(data_dir);
+    let instance = data_dir.file_name()?.to_str()?;
+    (resolve(&Path::new(WITNESS_DATA_DIRS).join(instance)) == data_dir).then(|| instance.to_owned())
+}
+
+/// The unit that has `data_dir`, if it is installed and systemd runs.
+fn installed_unit(data_dir: &Path) -> Option<String> {
+    let (template, instance) = match data_dir == Path::new(DATA_DIR) {
+        true => ("leasehold", String::new()),
+        false => ("leasehold-witness@", witness_instance(data_dir)?),
+    };
+    let has_unit = |folder: &&str| Path::new(folder).join(format!("{template}.service")).exists();
+    let is_installed = Path::new("/run/systemd/system").exists() && UNIT_DIRS.iter().any(has_unit);
+    is_installed.then(|| format!("{template}{instance}"))
+}
+
+fn start_command(data_dir: &Path, unit: Option<&str>) -> String {
+    const SYSTEMCTL: &str = "systemctl enable --now";
+    match unit {
+        Some(unit) => format!("{SYSTEMCTL} {unit}"),
+        None if data_dir == Path::new(DATA_DIR) => {
+            format!("leasehold run (or install the systemd unit, and run {SYSTEMCTL} leasehold)")
+        }
+        None => format!("leasehold run --data-dir {}", data_dir.display()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_start_command_is_systemctl_only_if_the_unit_would_work() {
+        let default = Path::new(DATA_DIR);
+        assert_eq!(start_command(default, Some("leasehold")), "systemctl enable --now leasehold");
+        let by_hand = start_command(default, None);
+        assert!(
+            by_hand.starts_with("leasehold run (") && by_hand.contains("systemctl"),
+            "{by_hand}"
+        );
+        assert_eq!(how_to_start(Path::new("/srv/a")), "leasehold run --data-dir /srv/a");
+    }
+}
