@@ -1,7 +1,6 @@
 //! `leasehold-jepsen`: the command line for chaos runs, model checks and benchmarks.
 #![expect(clippy::print_stdout, reason = "the reports are the program's output")]
 
-mod benches;
 mod chaos;
 
 use std::path::PathBuf;
@@ -11,8 +10,8 @@ use std::time::Duration;
 use clap::{Parser, Subcommand};
 use leasehold_jepsen::check::{self, OverallVerdict, Run};
 use leasehold_jepsen::history::{Folder, FolderError};
-use leasehold_jepsen::report;
 use leasehold_jepsen::run::Row;
+use leasehold_jepsen::{bench, report};
 use leasehold_lab::sweep;
 use leasehold_lab::vm::{Job, Kernel};
 use leasehold_model_checker::{self as model, Limits, Scope};
@@ -76,7 +75,7 @@ enum Case {
     /// Run a benchmark on real processes and packets, and print a Markdown table. Needs root
     Bench {
         #[command(subcommand)]
-        bench: benches::Bench,
+        bench: bench::command::Bench,
     },
 }
 
@@ -118,7 +117,7 @@ fn main() -> ExitCode {
         }
         Case::Bench { bench } => {
             sweep();
-            benches::run(bench)
+            bench::command::run(bench)
         }
     };
     match kept {

@@ -3,6 +3,7 @@
 pub mod adverts;
 pub mod balancing;
 pub mod checks;
+pub mod command;
 pub mod convergence;
 pub mod crowd;
 pub mod durability;

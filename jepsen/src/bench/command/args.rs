@@ -2,14 +2,14 @@
 
 use std::path::PathBuf;
 
+use crate::bench::balancing::{Change, Kind as Forwarding};
+use crate::bench::{checks, migration, overload, pair, removal, rolling};
 use clap::{Subcommand, ValueEnum};
-use leasehold_jepsen::bench::balancing::{Change, Kind as Forwarding};
-use leasehold_jepsen::bench::{checks, migration, overload, pair, removal, rolling};
 use leasehold_lab::cluster::Fault;
 use leasehold_lab::peers::arbiter::Store;
 
 #[derive(Clone, Copy, ValueEnum)]
-pub(crate) enum Profile {
+pub enum Profile {
     Fastest,
     Fast,
     Default,
@@ -30,7 +30,7 @@ impl Profile {
 }
 
 #[derive(Subcommand)]
-pub(crate) enum Bench {
+pub enum Bench {
     /// Measure the README's figures against keepalived: failover, idle cost and 10,000 checks
     Headline {
         #[arg(long, default_value_t = 5)]
@@ -198,7 +198,7 @@ pub(crate) enum Bench {
 }
 
 #[derive(clap::Args)]
-pub(crate) struct Pair {
+pub struct Pair {
     /// `ssh` or `s3`
     #[arg(long)]
     pub(super) arbiter: Store,
@@ -214,7 +214,7 @@ pub(crate) struct Pair {
 
 /// The options of `bench narrow`. Each combination of their values gives one row.
 #[derive(clap::Args)]
-pub(crate) struct Narrow {
+pub struct Narrow {
     #[arg(long, value_delimiter = ',', default_value = "default,fast")]
     pub(super) profile: Vec<Profile>,
     /// How many of the three members run
@@ -233,7 +233,7 @@ pub(crate) struct Narrow {
 }
 
 #[derive(clap::Args)]
-pub(crate) struct Balancing {
+pub struct Balancing {
     /// New connections per second
     #[arg(long, default_value_t = 200)]
     pub(super) rate: usize,

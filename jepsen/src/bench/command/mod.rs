@@ -1,25 +1,26 @@
 //! `leasehold-jepsen bench`: runs a benchmark and prints its table.
+#![expect(clippy::print_stdout, reason = "the tables are the command's output")]
 
 mod args;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use clap::ValueEnum;
-use leasehold_jepsen::bench::balancing::{Change, LoadResults as Served, Site};
-use leasehold_jepsen::bench::writes::{changes, narrow, upgrade};
-use leasehold_jepsen::bench::{
+use crate::bench::balancing::{Change, LoadResults as Served, Site};
+use crate::bench::writes::{changes, narrow, upgrade};
+use crate::bench::{
     adverts, checks, convergence, crowd, durability, failover, headline, idle, interfaces,
     migration, overload, pair, quorum, rates, removal, renewals, rolling, spread, steady, writes,
 };
+use clap::ValueEnum;
 use leasehold_lab::cluster::Fault;
 use leasehold_lab::{LabError, find_binary};
 
-pub(super) use args::Bench;
+pub use args::Bench;
 use args::{Balancing, Narrow, Pair, Profile};
 
 /// Runs a benchmark. Returns true if no guarantee was violated.
-pub(super) fn run(bench: Bench) -> Result<bool, LabError> {
+pub fn run(bench: Bench) -> Result<bool, LabError> {
     let binary = find_binary()?;
     match bench {
         Bench::Headline { runs } => print_headline(binary, runs),
