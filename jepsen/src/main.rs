@@ -48,7 +48,7 @@ enum Case {
     Run(chaos::Chaos),
     /// Run a local program in a virtual machine with Debian's kernel, which has IPVS
     Vm {
-        /// Use QEMU and the kernel of `sh .ci/kernel`, which has IPVS and nftables together
+        /// Use QEMU and the kernel of `sh .ci/setup/kernel`, which has IPVS and nftables together
         #[arg(long)]
         emulated: bool,
         #[arg(long, default_value_t = 3072, value_name = "MIB")]

@@ -1,5 +1,5 @@
 #!/bin/sh
-# The first process of the machine that .ci/guest boots. Its only networks lead to namespaces.
+# The first process of the machine that .ci/system/guest boots. Its only networks lead to namespaces.
 set -eu
 export PATH=/usr/sbin:/usr/bin:/sbin:/bin
 cd /run/vm

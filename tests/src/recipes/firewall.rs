@@ -1,5 +1,5 @@
 //! A real firewalld or ufw on a host, set up by the lines of the manual. Each runs in a temporary
-//! copy of the root that `.ci/firewalls` makes.
+//! copy of the root that `.ci/setup/firewalls` makes.
 
 use leasehold_lab::site::{self, LATER};
 use leasehold_lab::{Host, LabError, Process, Program, Result, until, vm};
@@ -38,7 +38,7 @@ impl Firewall {
         let folder = std::env::var_os("LEASEHOLD_FIREWALLS").unwrap_or_else(default);
         let folder = std::fs::canonicalize(folder).map_err(|_| LabError::Missing {
             program: "firewalld and ufw".to_owned(),
-            install: "sh .ci/firewalls".to_owned(),
+            install: "sh .ci/setup/firewalls".to_owned(),
         })?;
         let bus = Program::new("dbus", "sh").args(["-ec", ENTER_ROOT]).arg(folder).start(host)?;
         bus.wait_for_line("unix:path=", LATER)?;

@@ -202,7 +202,7 @@ fn every_channel_gets_the_test_the_alert_and_its_end() -> Result<()> {
     }
     assert_eq!(site.mailed(), ["TEST", "TEST", "TEST", "DEGRADED", "OK"]);
 
-    // `.ci/ntfy` installs the real server where it can.
+    // `.ci/setup/ntfy` installs the real server where it can.
     let ntfy = root().join("target/ntfy/bin/ntfy");
     if ntfy.exists() {
         let _server = Program::new("ntfy", ntfy).arg("serve").start(&cluster.client)?;

@@ -41,7 +41,7 @@ impl Client {
             .arg(format!("--grpc_python_out={}", work.display()))
             .args(["control.proto", "peer.proto", "reflection.proto"])
             .status();
-        assert!(status.is_ok_and(|status| status.success()), "see .ci/packages");
+        assert!(status.is_ok_and(|status| status.success()), "see .ci/setup/packages");
         Client { work }
     }
 

@@ -91,7 +91,7 @@ fn the_alert_rules_pass_their_tests() {
     let mut promtool = std::process::Command::new("promtool");
     let ran =
         promtool.args(["test", "rules"]).arg(root().join("tests/data/alerts.test.yml")).output();
-    let ran = ran.expect("see .ci/packages");
+    let ran = ran.expect("see .ci/setup/packages");
     assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
 }
 

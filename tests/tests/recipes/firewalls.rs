@@ -1,4 +1,4 @@
-//! The recipes behind firewalld and ufw. `.ci/guest` runs those for LVS with IPVS too.
+//! The recipes behind firewalld and ufw. `.ci/system/guest` runs those for LVS with IPVS too.
 
 use leasehold_lab::{Host, Result};
 use leasehold_tests::recipes::Recipe;

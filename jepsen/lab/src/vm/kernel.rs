@@ -77,7 +77,7 @@ fn user_mode(job: &Job, shared: &Path) -> Command {
 fn emulated(job: &Job, shared: &Path) -> Result<Command> {
     let default = || concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/kernel").into();
     let folder = fs::canonicalize(std::env::var_os("LEASEHOLD_KERNEL").unwrap_or_else(default));
-    let folder = folder.map_err(|_| missing("Debian's kernel", "sh .ci/kernel"))?;
+    let folder = folder.map_err(|_| missing("Debian's kernel", "sh .ci/setup/kernel"))?;
     let mut command = Command::new("qemu-system-x86_64");
     command
         .args(qemu_arguments(&folder, Path::new("/"), shared))
@@ -95,7 +95,7 @@ fn emulated(job: &Job, shared: &Path) -> Result<Command> {
     Ok(command)
 }
 
-/// The arguments that boot a `kernel` folder of `.ci/kernel` on a temporary copy of `root`. The guest
+/// The arguments that boot a `kernel` folder of `.ci/setup/kernel` on a temporary copy of `root`. The guest
 /// has `shared` at /run/vm, and runs the script `init` from there.
 #[must_use]
 pub fn qemu_arguments(kernel: &Path, root: &Path, shared: &Path) -> Vec<String> {

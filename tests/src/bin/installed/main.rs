@@ -1,5 +1,5 @@
 //! Tests the packages on a machine with systemd, from installation to purge. The emulation
-//! takes minutes, so `.ci/installed` runs this program and `cargo test` does not.
+//! takes minutes, so `.ci/system/installed` runs this program and `cargo test` does not.
 #![expect(clippy::print_stdout, reason = "the transcript is this program's output")]
 
 mod arbiter;
@@ -45,7 +45,7 @@ fn main() -> Result<()> {
         [_, part, packages] if part == "arbiter" => arbiter::run(Path::new(packages)),
         [_, part, packages] if part == "migration" => migration::run(Path::new(packages)),
         [_, part, packages] if part == "director" => director(Path::new(packages)),
-        _ => bail!("run this by `sh .ci/installed`"),
+        _ => bail!("run this by `sh .ci/system/installed`"),
     }
 }
 

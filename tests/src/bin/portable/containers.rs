@@ -110,7 +110,7 @@ fn write_bundle(image: &Path, bundle: &Path) -> Result<()> {
     let mut config: Value = serde_json::from_slice(&fs::read(image.join("config.json"))?)?;
     let added =
         COMPOSE.lines().find_map(|line| line.trim().strip_prefix("cap_add: [")?.strip_suffix(']'));
-    // The narrower set that the file suggests. `.ci/guest` runs the file as it is.
+    // The narrower set that the file suggests. `.ci/system/guest` runs the file as it is.
     let added = added.context("cap_add")?.replace("SYS_ADMIN", "BPF, PERFMON");
     let added: Vec<_> = added.split(", ").map(|name| format!("CAP_{name}")).collect();
     config["process"]["capabilities"] =

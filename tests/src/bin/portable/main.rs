@@ -1,4 +1,4 @@
-//! Tests a release on other systems and in containers. `.ci/portable` prepares and runs it.
+//! Tests a release on other systems and in containers. `.ci/system/portable` prepares and runs it.
 #![expect(clippy::print_stdout, reason = "the results are this program's output")]
 
 mod containers;
@@ -32,7 +32,7 @@ fn main() -> Result<()> {
         [processor, kernel, root, binary] => {
             system::run(processor, [kernel, root, binary].map(Path::new))
         }
-        _ => bail!("run this by `sh .ci/portable`"),
+        _ => bail!("run this by `sh .ci/system/portable`"),
     }
 }
 
