@@ -115,7 +115,7 @@ const LINES_MAX: usize = 500;
 const LEFTOVERS: [(&str, &str); 9] = [
     ("todo!(", "implement it, or remove the code that needs it"),
     ("unimplemented!(", "implement it, or remove the code that needs it"),
-    ("#[ignore", "make the test run, or delete it"),
+    ("#[ignore]", "say what the test needs, or that it is slow; `.ci/run` then runs it"),
     ("FIXME", "fix it, or describe the limitation in the manual"),
     ("dbg!(", "log with tracing instead"),
     ("unbounded_channel", "use a bounded channel, and handle the case that it is full"),
@@ -202,6 +202,9 @@ fn sources_follow_the_project_rules() {
         if path != "tests/tests/tidy.rs" {
             let text = fs::read_to_string(&file).expect("a source is readable text");
             faults.extend(source_faults(&path, &text));
+        }
+        if file.with_extension("").is_dir() {
+            faults.push(format!("{path}: has a folder of its name; move it there, as mod.rs"));
         }
     }
     report(&faults);

@@ -143,6 +143,7 @@ mod tests {
     /// An IPv4 socket holds at most 20 memberships, so the memberships of deleted interfaces must
     /// be dropped. A renamed interface keeps the groups that were joined under its new name.
     #[test]
+    #[ignore = "needs root"]
     fn deleted_interfaces_leave_no_memberships() {
         let host = Host::new("memberships").expect("a namespace");
         let inside = || {

@@ -41,16 +41,11 @@ async fn after_a_failed_write_every_write_is_refused() {
 struct Tmpfs(tempfile::TempDir);
 
 impl Tmpfs {
-    fn mount(options: &str) -> Option<Self> {
+    fn mount(options: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        match mount(Some("none"), dir.path(), Some("tmpfs"), MsFlags::empty(), Some(options)) {
-            Ok(()) => Some(Self(dir)),
-            Err(nix::Error::EPERM | nix::Error::ENODEV) => {
-                println!("skipped: mounting a tmpfs needs root");
-                None
-            }
-            Err(error) => panic!("mounting a tmpfs: {error}"),
-        }
+        mount(Some("none"), dir.path(), Some("tmpfs"), MsFlags::empty(), Some(options))
+            .expect("root may mount a tmpfs");
+        Self(dir)
     }
 
     fn make_read_only(&self) {
@@ -67,8 +62,9 @@ impl Drop for Tmpfs {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn a_full_disk_ends_in_an_error_that_says_so_and_loses_nothing() {
-    let Some(disk) = Tmpfs::mount("size=3m") else { return };
+    let disk = Tmpfs::mount("size=3m");
     let dir = disk.0.path();
     let mut opened = open(dir).unwrap();
     let mut kept = 0;
@@ -93,9 +89,10 @@ async fn a_full_disk_ends_in_an_error_that_says_so_and_loses_nothing() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_read_only_disk_is_refused_with_a_remedy() {
     for made_before in [true, false] {
-        let Some(disk) = Tmpfs::mount("size=9m") else { return };
+        let disk = Tmpfs::mount("size=9m");
         if made_before {
             drop(open(disk.0.path()).unwrap());
         }

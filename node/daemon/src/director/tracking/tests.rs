@@ -15,6 +15,7 @@ use tokio::time::timeout;
 
 use super::*;
 use crate::support::paced::paced;
+use crate::support::script::fixtures::script_user;
 
 const LONG: Duration = Duration::from_secs(20);
 
@@ -50,9 +51,10 @@ impl World {
         }));
         let mut config = Config::default();
         config.instances.insert("VI_1".to_owned(), Instance::new(51, "eth0"));
-        if !nix::unistd::geteuid().is_root() {
-            let own = nix::unistd::User::from_uid(nix::unistd::geteuid()).unwrap().unwrap();
-            config.global.alerts.script_user = Some(own.name);
+        // The default user serves wherever the tests may change their user.
+        let user = script_user();
+        if user.uid == nix::unistd::geteuid() {
+            config.global.alerts.script_user = Some(user.name);
         }
         Self { folder, config, state, report, orders, numbers, thread }
     }

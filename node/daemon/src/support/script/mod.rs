@@ -4,6 +4,8 @@
 //! limit, and never blocks on its output. Looking up its user and its path may hang, so that
 //! happens on a separate thread, under the same time limit.
 
+#[cfg(test)]
+pub(crate) mod fixtures;
 mod output;
 mod security;
 #[cfg(test)]

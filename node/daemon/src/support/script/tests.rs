@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use nix::unistd::geteuid;
 
+use super::fixtures::{open_folder, script_user};
 use super::*;
 
 static STARTING: Semaphore = Semaphore::const_new(64);
@@ -15,16 +16,10 @@ async fn run(job: Job) -> Ended {
 
 const LONG: Duration = Duration::from_secs(20);
 
-/// The user for scripts: `nobody` if the tests run as root, and otherwise the current user.
-fn user() -> String {
-    let own = User::from_uid(geteuid()).unwrap().unwrap().name;
-    if geteuid().is_root() { "nobody".to_owned() } else { own }
-}
-
 fn job(words: &[&str], timeout: Duration) -> Job {
     Job {
         argv: words.iter().map(ToString::to_string).collect(),
-        run_as: RunAs { user: Some(user()), group: None },
+        run_as: RunAs { user: Some(script_user().name), group: None },
         env: Vec::new(),
         timeout,
         is_patient: false,
@@ -34,13 +29,6 @@ fn job(words: &[&str], timeout: Duration) -> Job {
 
 fn shell(text: &str, timeout: Duration) -> Job {
     job(&["/bin/sh", "-c", text], timeout)
-}
-
-/// A directory that any user may enter and write to.
-fn open_folder() -> tempfile::TempDir {
-    let folder = tempfile::tempdir().unwrap();
-    fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o777)).unwrap();
-    folder
 }
 
 async fn await_gone(pid: &str) {
@@ -150,8 +138,8 @@ async fn a_program_inherits_no_groups_or_environment() {
     assert_eq!(run(job).await, Ended::Exited(0));
     let seen = await_text(&path).await;
     let lines: Vec<_> = seen.lines().collect();
-    assert_eq!(lines[0], user());
-    if geteuid().is_root() {
+    assert_eq!(lines[0], script_user().name);
+    if script_user().uid != geteuid() {
         let nobody = User::from_name("nobody").unwrap().unwrap();
         assert_eq!(lines[1], nobody.gid.to_string(), "supplementary groups of root are left");
     }
@@ -182,10 +170,8 @@ async fn a_failed_start_reports_the_reason() {
 }
 
 #[tokio::test]
+#[ignore = "needs root"]
 async fn root_runs_only_what_root_alone_can_change() {
-    if !geteuid().is_root() {
-        return;
-    }
     let root = |words: &[&str]| {
         let mut job = job(words, LONG);
         job.run_as.user = Some("root".to_owned());
@@ -204,10 +190,8 @@ async fn root_runs_only_what_root_alone_can_change() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn every_component_of_a_path_is_checked() {
-    if !geteuid().is_root() {
-        return;
-    }
     let folder = tempfile::tempdir_in("/root").unwrap();
     let mode = |path: &Path, mode| {
         fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
@@ -285,7 +269,7 @@ fn a_script_without_a_user_runs_as_the_default_user() {
 #[tokio::test]
 async fn a_failure_reports_the_user_and_the_last_output() {
     let details = async |text| run_check(shell(text, LONG), &STARTING).await.details;
-    let user = user();
+    let user = script_user().name;
     let message = details("echo first >&2; echo ' not permitted ' >&2; echo >&2; exit 1").await;
     assert_eq!(message, format!(" as user {user}: first / not permitted"));
     let message = details("seq 50000; echo why; exit 1").await;

@@ -4,18 +4,16 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
 use leasehold_model::Script;
-use nix::unistd::{User, geteuid};
+use nix::unistd::geteuid;
 use tokio::time::Instant;
 
 use super::*;
+use crate::support::script::fixtures::script_user;
 
 const LONG: u32 = 20_000;
 
-/// Scripts run as `nobody` if the tests run as root, and otherwise as the current user.
 fn alerts() -> Alerts {
-    let own = User::from_uid(geteuid()).unwrap().unwrap().name;
-    let user = if geteuid().is_root() { "nobody".to_owned() } else { own };
-    Alerts { script_user: Some(user), ..Alerts::default() }
+    Alerts { script_user: Some(script_user().name), ..Alerts::default() }
 }
 
 fn failed_as_user(how: &str) -> Outcome {

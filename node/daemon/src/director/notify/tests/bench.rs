@@ -1,40 +1,28 @@
-//! Shared test helpers: users, scripts, events, and pipes to read from.
+//! Shared test helpers: scripts, events, and pipes to read from.
 
-use std::fs;
-use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{Alerts, Epoch, Notify, Script};
 use leasehold_node_core::host::notify::{Kind, State, Transition};
-use nix::unistd::{Uid, User, geteuid};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::net::unix::pipe::{OpenOptions, Receiver};
 use tokio::time::timeout;
 
 use crate::director::notify::notification::Notification;
 use crate::director::notify::transition::Change;
+use crate::support::script::fixtures::script_user;
 
 /// A generous timeout for anything that is expected to happen.
 pub(super) const LONG: Duration = Duration::from_secs(20);
 
-/// The user for scripts: `nobody` if the tests run as root, and otherwise the current user.
-pub(super) fn user() -> User {
-    let name = if geteuid().is_root() { "nobody" } else { "" };
-    let found = User::from_name(name).unwrap();
-    found.unwrap_or_else(|| User::from_uid(Uid::current()).unwrap().unwrap())
-}
-
-/// A directory that any user may enter and write to.
-pub(super) fn open_folder() -> tempfile::TempDir {
-    let folder = tempfile::tempdir().unwrap();
-    fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o777)).unwrap();
-    folder
-}
-
 pub(super) fn shell(text: &str) -> Script {
-    Script { command: format!("/bin/sh -c '{text}' word"), user: Some(user().name), group: None }
+    Script {
+        command: format!("/bin/sh -c '{text}' word"),
+        user: Some(script_user().name),
+        group: None,
+    }
 }
 
 pub(super) fn notification(
@@ -76,7 +64,7 @@ impl Sink {
     pub(super) fn new(folder: &Path) -> Self {
         let path = folder.join("sink");
         nix::unistd::mkfifo(&path, nix::sys::stat::Mode::from_bits_truncate(0o600)).unwrap();
-        nix::unistd::chown(&path, Some(user().uid), Some(user().gid)).unwrap();
+        nix::unistd::chown(&path, Some(script_user().uid), Some(script_user().gid)).unwrap();
         Self { lines: lines_of(&path), path }
     }
 

@@ -12,17 +12,18 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::bench::{LONG, Sink, lines_of, next, notification, open_folder, user};
+use super::bench::{LONG, Sink, lines_of, next, notification};
 use super::{bench, server};
 use crate::director::notify::fifo::{BACKLOG, Fifo, PipeKind, Settings, States, ToPipe};
 use crate::director::notify::notification::{Keys, Notification};
 use crate::director::notify::sinks::Sinks;
+use crate::support::script::fixtures::{open_folder, script_user};
 
 fn settings(path: &Path, script: Option<Script>) -> Settings {
     let alerts = Alerts {
         notify_fifo: Some(path.display().to_string()),
         notify_fifo_script: script,
-        script_user: Some(user().name),
+        script_user: Some(script_user().name),
         ..Alerts::default()
     };
     Settings::new(PipeKind::All, &alerts).expect("it names a pipe")
@@ -42,7 +43,7 @@ fn change(name: &str, state: State) -> Arc<Notification> {
 async fn made(path: &Path) {
     let mut interval = tokio::time::interval(Duration::from_millis(5));
     let is_there =
-        || fs::metadata(path).is_ok_and(|metadata| metadata.uid() == user().uid.as_raw());
+        || fs::metadata(path).is_ok_and(|metadata| metadata.uid() == script_user().uid.as_raw());
     let waiting = async {
         while !is_there() {
             interval.tick().await;
@@ -68,7 +69,7 @@ async fn the_pipe_belongs_to_the_script_user_and_gets_keepaliveds_lines() {
     made(&path).await;
     let found = fs::metadata(&path).unwrap();
     assert!(found.file_type().is_fifo());
-    assert_eq!((found.mode() & 0o777, found.uid()), (0o600, user().uid.as_raw()));
+    assert_eq!((found.mode() & 0o777, found.uid()), (0o600, script_user().uid.as_raw()));
     let mut lines = lines_of(&path);
     for state in [State::Backup, State::Master, State::MasterRxLowerPri, State::MasterPriority] {
         events.send(ToPipe::Notification(change("VI_1", state))).await.unwrap();
@@ -228,7 +229,7 @@ async fn a_new_reader_gets_nothing_until_the_old_reader_has_exited() {
             user: None,
             group: None,
         }),
-        script_user: Some(user().name),
+        script_user: Some(script_user().name),
         ..Alerts::default()
     };
     let instance = |state| {
@@ -251,7 +252,7 @@ async fn changing_the_script_group_does_not_resend_the_states() {
     let path = folder.path().join("fifo");
     let alerts = |group: Option<&str>| Alerts {
         notify_fifo: Some(path.display().to_string()),
-        script_user: Some(user().name),
+        script_user: Some(script_user().name),
         script_group: group.map(str::to_owned),
         ..Alerts::default()
     };
@@ -280,7 +281,7 @@ async fn a_path_shared_by_vrrp_and_lvs_gets_each_line_once() {
             notify_fifo: path("all"),
             vrrp_notify_fifo: path(vrrp),
             lvs_notify_fifo: path(lvs),
-            script_user: Some(user().name),
+            script_user: Some(script_user().name),
             ..Alerts::default()
         };
         let config = Config { global: Global { alerts, ..Global::default() }, ..Config::default() };

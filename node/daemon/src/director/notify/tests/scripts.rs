@@ -6,8 +6,9 @@ use leasehold_model::{Alerts, Notify};
 use leasehold_node_core::host::notify::{Kind, State};
 use tokio::sync::Semaphore;
 
-use super::bench::{LONG, Sink, change, notification, open_folder, shell, user};
+use super::bench::{LONG, Sink, change, notification, shell};
 use crate::director::notify::scripts::{MAX_QUEUED, MAX_QUEUED_PER_KEY, Scripts};
+use crate::support::script::fixtures::{open_folder, script_user};
 
 /// A semaphore that allows `count` concurrent starts.
 fn starts(count: usize) -> &'static Semaphore {
@@ -103,7 +104,7 @@ async fn the_environment_describes_the_transition() {
         "LEASEHOLD_PRIORITY=100",
         "LEASEHOLD_STATE=MASTER",
         "LEASEHOLD_VIPS=192.168.1.100 2001:db8::1",
-        &user().name,
+        &script_user().name,
     ] {
         assert_eq!(next(&mut scripts, &mut sink).await, line);
     }

@@ -13,13 +13,14 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use super::bench::{LONG, Sink, notification, open_folder, shell, user};
+use super::bench::{LONG, Sink, notification, shell};
 use crate::director::notify::fifo::{PipeKind, States};
 use crate::director::notify::mail::Mailed;
 use crate::director::notify::notification::{Category, Key, Keys, Notification, NotificationKind};
 use crate::director::notify::scripts::{PARALLEL, Scripts};
 use crate::director::notify::server::{QUEUE_CAPACITY, ServerChange, server_changes};
 use crate::director::notify::sinks::Sinks;
+use crate::support::script::fixtures::{open_folder, script_user};
 
 fn service() -> Service {
     Service::Address("192.168.1.100:80".parse().unwrap())
@@ -244,7 +245,7 @@ async fn real_servers_whose_scripts_hang_hold_up_no_instance() {
     let folder = open_folder();
     let mut sink = Sink::new(folder.path());
     let global = Global {
-        alerts: Alerts { script_user: Some(user().name), ..Alerts::default() },
+        alerts: Alerts { script_user: Some(script_user().name), ..Alerts::default() },
         ..Global::default()
     };
     let mut sinks = Sinks::new(&Default::default(), &Default::default());
@@ -283,7 +284,7 @@ fn each_subject_has_its_own_key() {
 async fn the_script_of_a_quorum_comes_before_those_of_real_servers_that_wait() {
     let folder = open_folder();
     let mut sink = Sink::new(folder.path());
-    let alerts = Alerts { script_user: Some(user().name), ..Alerts::default() };
+    let alerts = Alerts { script_user: Some(script_user().name), ..Alerts::default() };
     let starting = Box::leak(Box::new(Semaphore::new(64)));
     let mut scripts = Scripts::new(Duration::from_millis(300), starting);
     for subject in [real(1), real(2), Subject::VirtualServer] {

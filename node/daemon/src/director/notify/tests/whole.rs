@@ -15,10 +15,11 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use super::bench::{LONG, lines_of, next, open_folder, shell, user};
+use super::bench::{LONG, lines_of, next, shell};
 use super::server::change;
 use crate::director::notify::{Inputs, ServerChangeSender, run, server_changes};
 use crate::support::paced::paced;
+use crate::support::script::fixtures::{open_folder, script_user};
 
 /// Simulates the daemon's other threads, by holding their ends of the channels.
 struct Daemon {
@@ -93,7 +94,7 @@ fn config(fifo: &Path, notify: Notify) -> Config {
     let mut config = Config::default();
     config.instances.insert("web".to_owned(), web);
     config.global.alerts.notify_fifo = Some(fifo.display().to_string());
-    config.global.alerts.script_user = Some(user().name);
+    config.global.alerts.script_user = Some(script_user().name);
     config
 }
 
@@ -102,7 +103,7 @@ fn pipe(folder: &Path) -> PathBuf {
     let path = folder.join("fifo");
     nix::unistd::mkfifo(&path, nix::sys::stat::Mode::S_IRUSR).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
-    nix::unistd::chown(&path, Some(user().uid), Some(user().gid)).unwrap();
+    nix::unistd::chown(&path, Some(script_user().uid), Some(script_user().gid)).unwrap();
     path
 }
 
