@@ -10,7 +10,7 @@ amd64=x86_64-unknown-linux-gnu arm64=aarch64-unknown-linux-gnu
 rust="$(rustc --print sysroot)/share/doc/rust"
 libgcc="libgcc-$(gcc -dumpversion)-dev"
 
-tree="$(cargo tree --locked --target $amd64 --target $arm64 --edges normal,no-proc-macro \
+tree="$(cargo tree -p leasehold --locked --target $amd64 --target $arm64 --edges normal,no-proc-macro \
     --prefix none --no-dedupe --format '{p}: {l}')"
 crates="$(echo "$tree" | grep -v -e ' (/' -e '^$' | sort -u)"
 metadata="$(cargo metadata --locked --format-version 1 --filter-platform $amd64 --filter-platform $arm64)"

@@ -21,7 +21,7 @@ list() {
 
 case $step in
 install)
-    command -v weed || { echo "SeaweedFS is not installed; run \`sh .ci/setup/seaweedfs\`" >&2 && exit 1; }
+    command -v weed || { echo "SeaweedFS is not installed; run \`sh .ci/setup/programs seaweedfs\`" >&2 && exit 1; }
     ;;
 serve)
     # Its parts talk through sockets with fixed names in /tmp, so each server needs its own /tmp.

@@ -23,12 +23,14 @@ pub fn find_binary() -> Result<PathBuf> {
 }
 
 fn build() -> std::result::Result<PathBuf, String> {
-    let command = "cargo build --workspace --bin leasehold";
+    // The tests' time limits expect an optimised daemon, and a release run measures a release build.
+    let profile = if cfg!(debug_assertions) { "lab" } else { "release" };
+    let arguments = ["build", "--profile", profile, "--workspace", "--bin", "leasehold"];
+    let command = format!("cargo {}", arguments.join(" "));
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let output = Command::new(cargo)
-        .args(["build", "--workspace", "--bin", "leasehold", "--message-format=json"])
-        // Build with the tests' profile, so that a release run measures a release build.
-        .args((!cfg!(debug_assertions)).then_some("--release"))
+        .args(arguments)
+        .arg("--message-format=json")
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .stdin(Stdio::null())
         .stderr(Stdio::piped())

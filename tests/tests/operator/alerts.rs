@@ -202,17 +202,15 @@ fn every_channel_gets_the_test_the_alert_and_its_end() -> Result<()> {
     }
     assert_eq!(site.mailed(), ["TEST", "TEST", "TEST", "DEGRADED", "OK"]);
 
-    // `.ci/setup/ntfy` installs the real server where it can.
     let ntfy = root().join("target/ntfy/bin/ntfy");
-    if ntfy.exists() {
-        let _server = Program::new("ntfy", ntfy).arg("serve").start(&cluster.client)?;
-        site.wait_for_page("80/v1/health", |_| true)?;
-        site.apply("[global.alerts]\nntfy = \"http://ntfy.sh/topic\"")?;
-        cluster.cli(0, &["alert", "test"])?;
-        site.wait_for_page("80/topic/json?poll=1", |all| {
-            all.contains("\"title\":\"Leasehold TEST: alerts from ds2")
-        })?;
-    }
+    assert!(ntfy.exists(), "run `sh .ci/setup/programs ntfy`");
+    let _server = Program::new("ntfy", ntfy).arg("serve").start(&cluster.client)?;
+    site.wait_for_page("80/v1/health", |_| true)?;
+    site.apply("[global.alerts]\nntfy = \"http://ntfy.sh/topic\"")?;
+    cluster.cli(0, &["alert", "test"])?;
+    site.wait_for_page("80/topic/json?poll=1", |all| {
+        all.contains("\"title\":\"Leasehold TEST: alerts from ds2")
+    })?;
     Ok(())
 }
 

@@ -17,7 +17,7 @@ fn moto_moves_each_kind_of_address() -> Result<()> {
         .arg(root().join("tests/data/aws.py"))
         .args([GATEWAY, &examples("recipes/aws.md", "json")[0]])
         .start(&network.gateway)
-        .context("starting moto, which `sh .ci/setup/moto` installs")?;
+        .context("starting moto, which `sh .ci/setup/programs moto` installs")?;
     let ready = moto.wait_for_line("ready ", Duration::from_secs(180))?;
     let ids: Vec<_> = ready.split(' ').collect();
     let ask = |path: &str| {

@@ -31,7 +31,7 @@ const END_LIMIT: Duration = Duration::from_secs(10);
 pub enum Store {
     /// Debian's OpenSSH with the packaged script, set up by the commands of `docs/arbiter.md`.
     Ssh,
-    /// SeaweedFS, which `.ci/setup/seaweedfs` installs. It refuses a request without a valid signature.
+    /// SeaweedFS, which `.ci/setup/programs seaweedfs` installs. It refuses a request without a valid signature.
     S3,
 }
 
