@@ -68,7 +68,7 @@ impl Settings {
     #[must_use]
     pub fn command(&self) -> String {
         let mut words = format!(
-            "cargo run -p leasehold-jepsen -- run --seed {} --seconds {} --directors {} \
+            "cargo run --profile lab -p leasehold-jepsen -- run --seed {} --seconds {} --directors {} \
              --profile {}",
             self.seed,
             self.seconds,

@@ -118,7 +118,7 @@ fn command(peer: Peer, settings: &Settings) -> String {
         Peer::Vrrp3 => "vrrp3",
     };
     let mut words = format!(
-        "cargo run -p leasehold-jepsen -- run --keepalived {peer} --seed {} --seconds {}",
+        "cargo run --profile lab -p leasehold-jepsen -- run --keepalived {peer} --seed {} --seconds {}",
         settings.seed, settings.seconds
     );
     if settings.kinds != KEEPALIVED_KINDS {
