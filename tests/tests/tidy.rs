@@ -104,7 +104,7 @@ const ASK_PROTOCOL: [&str; 12] = [
     "node/core/src/observability/events/recorder.rs",
     "node/core/src/quorum/forks/mod.rs",
     "node/lease/src/membership.rs",
-    "node/daemon/src/api/grpc/status/",
+    "node/daemon/src/api/status/",
     "node/daemon/src/member/introduction.rs",
     "node/daemon/src/member/timing.rs",
 ];

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use hyper_util::rt::TokioIo;
-use leasehold_daemon::api::grpc::Advice;
+use leasehold_daemon::api::errors::Advice;
 use leasehold_daemon::api::grpc::serve::{LONGEST_CALL, MESSAGE_LIMIT};
 use leasehold_daemon::member::dial::cause;
 use leasehold_proto::control::control_client::ControlClient;

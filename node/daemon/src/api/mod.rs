@@ -7,3 +7,12 @@ pub(crate) mod http;
 pub(crate) mod metrics;
 
 pub mod grpc;
+
+pub(crate) mod alerts;
+pub(crate) mod timing;
+
+pub mod status;
+
+pub(crate) mod peers;
+
+pub mod errors;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 
 use anyhow::{anyhow, bail};
-use leasehold_daemon::api::grpc::status::host_report::HostReport;
+use leasehold_daemon::api::status::host_report::HostReport;
 use leasehold_daemon::support::utc::utc;
 use leasehold_node_config::redact::Redactor;
 use leasehold_node_core::observability::status::Status;

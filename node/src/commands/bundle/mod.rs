@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::future::join_all;
-use leasehold_daemon::api::grpc::status::host_report::{HostReport, output};
+use leasehold_daemon::api::status::host_report::{HostReport, output};
 use leasehold_daemon::member::cluster_file::ClusterFile;
 use leasehold_daemon::support::out;
 use leasehold_daemon::support::utc::utc;

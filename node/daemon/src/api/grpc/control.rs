@@ -36,11 +36,11 @@ use super::Reply;
 use super::config::apply::retry;
 use super::config::file::LocalFile;
 use super::config::watch;
-use super::errors::check_proposal;
-use super::forwarding::peers::Peers;
-use super::status::events;
-use super::status::view::View;
+use super::events;
 use super::transport::author::Authors;
+use crate::api::errors::check_proposal;
+use crate::api::peers::Peers;
+use crate::api::status::view::View;
 use crate::member::delivery::Delivery;
 
 #[derive(Clone)]
@@ -284,7 +284,7 @@ impl ControlService {
     }
 
     /// Commits an operator's command, with the author's name for the event journal.
-    pub(super) async fn propose_for(
+    pub(crate) async fn propose_for(
         &self,
         author: &str,
         command: Command,
@@ -296,11 +296,11 @@ impl ControlService {
     }
 }
 
-pub(super) fn done(message: String) -> Response<Done> {
+pub(crate) fn done(message: String) -> Response<Done> {
     done_if(true, message)
 }
 
 /// The reply to a request that may have found nothing to change.
-pub(super) fn done_if(changed: bool, message: String) -> Response<Done> {
+pub(crate) fn done_if(changed: bool, message: String) -> Response<Done> {
     Response::new(Done { message, unchanged: !changed })
 }

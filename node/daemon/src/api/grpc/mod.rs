@@ -4,23 +4,20 @@
 //! [`config`], [`maintenance`], [`members`], [`status`] or [`timing`]. A handler that needs the
 //! leader reaches it through [`forwarding`].
 
-pub(crate) mod alerts;
 pub mod config;
 pub(crate) mod control;
-mod errors;
+mod events;
 pub(crate) mod forwarding;
 mod maintenance;
 pub(crate) mod members;
-pub mod status;
-pub(crate) mod timing;
+mod status;
 pub mod transport;
-mod wait;
+pub(super) mod wait;
 
 // The command line shares limits, checks and the editing code with the daemon.
 pub use config::checks::backends;
 pub use config::edit;
 pub use config::plan::refusal;
-pub use errors::Advice;
 pub use transport::serve;
 
-type Reply<T> = tonic::Result<tonic::Response<T>>;
+pub(super) type Reply<T> = tonic::Result<tonic::Response<T>>;

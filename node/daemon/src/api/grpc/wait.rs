@@ -9,10 +9,10 @@ use tonic::Status;
 use super::control::ControlService;
 use super::forwarding::leader::FoundLeader;
 
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long a call such as `move` or `drain` waits for its change to take effect.
-pub(super) const COMPLETION_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const COMPLETION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// In how many terms a check may begin, if this node loses the leadership and is elected again.
 const TERMS_MAX: usize = 3;

@@ -9,7 +9,7 @@ use leasehold_raft::node::RaftNode;
 
 use super::Sources;
 use super::exposition::Exposition;
-use crate::api::grpc::status::presence::Presence;
+use crate::api::status::presence::Presence;
 use crate::member::datagrams;
 
 pub(super) fn write(out: &mut Exposition, sources: &Sources, presence: &Presence) {

@@ -10,8 +10,8 @@ use leasehold_node_core::placement::effective;
 use leasehold_raft::state::{Lease, OUTAGE_BUCKETS_MS, Outage, Totals};
 
 use super::exposition::Exposition;
-use crate::api::grpc::status::presence::Presence;
-use crate::api::grpc::status::view::View;
+use crate::api::status::presence::Presence;
+use crate::api::status::view::View;
 use crate::director::vrrp::VrrpView;
 
 const LABEL: &str = "vrrp_instance";

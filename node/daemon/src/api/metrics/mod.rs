@@ -16,7 +16,7 @@ use leasehold_node_core::host::tracking::Facts;
 use leasehold_node_core::placement::FailoverPreview;
 use tokio::sync::watch;
 
-use crate::api::grpc::status::view::View;
+use crate::api::status::view::View;
 use crate::director::notify::{Sink, Tallies};
 use exposition::Exposition;
 

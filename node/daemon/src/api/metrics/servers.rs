@@ -6,8 +6,8 @@ use leasehold_dataplane::service::{Key, Load};
 use leasehold_raft::state::State;
 
 use super::exposition::{Exposition, Labels};
-use crate::api::grpc::status::view::View;
-use crate::api::grpc::status::virtual_servers::load;
+use crate::api::status::view::View;
+use crate::api::status::virtual_servers::load;
 
 struct Real<'a> {
     virtual_server: &'a str,

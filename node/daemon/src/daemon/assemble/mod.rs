@@ -33,12 +33,12 @@ use crate::api::grpc::config::confirm;
 use crate::api::grpc::config::file::{LocalFile, follow, reload};
 use crate::api::grpc::config::watch::{MAX_WATCHERS, Watchers};
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::forwarding::peers::Peers;
 use crate::api::grpc::members::admission::{AdmissionService, MAX_CONCURRENT_JOINS};
-use crate::api::grpc::status::view::View;
 use crate::api::grpc::transport::author::Authors;
 use crate::api::grpc::transport::serve::{self, Services};
 use crate::api::grpc::transport::standard_services;
+use crate::api::peers::Peers;
+use crate::api::status::view::View;
 use crate::api::{http, metrics};
 use crate::director::guard::pipe::GuardPipe;
 use crate::director::{guard, lease, own_real_servers};
@@ -301,9 +301,9 @@ impl Daemon {
 
     /// Starts the tasks that change the cluster as an operator would.
     fn start_operator_tasks(&self, control: &ControlService, operators: &Handle) {
-        operators.spawn(crate::api::grpc::status::state_dump::on_signal(control.clone()));
-        operators.spawn(crate::api::grpc::timing::change::tune(control.clone()));
-        operators.spawn(crate::api::grpc::alerts::run(control.clone(), self.state.clone()));
+        operators.spawn(crate::api::status::state_dump::on_signal(control.clone()));
+        operators.spawn(crate::api::timing::change::tune(control.clone()));
+        operators.spawn(crate::api::alerts::run(control.clone(), self.state.clone()));
         operators.spawn(reload::on_sighup(control.clone()));
         if control.view.is_director {
             operators.spawn(confirm::revert_when_due(self.raft.clone(), self.settings.incarnation));

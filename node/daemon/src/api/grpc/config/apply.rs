@@ -21,8 +21,8 @@ use tonic::Status;
 use super::commit::{Additions, Proposal};
 use super::history::LOCAL_HISTORY_HINT;
 use super::{confirm, validate};
+use crate::api::errors::{check_supported, no_leader, not_made, refuse_if};
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::errors::{check_supported, no_leader, not_made, refuse_if};
 use crate::api::grpc::forwarding::leader::Leaders;
 use crate::member::cluster_file::ClusterFile;
 

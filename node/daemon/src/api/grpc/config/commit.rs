@@ -19,8 +19,8 @@ use super::apply::Attempt;
 use super::checks::disk_space;
 use super::checks::results::Awaited;
 use super::validate;
+use crate::api::errors::{check_proposal, conflict};
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::errors::{check_proposal, conflict};
 
 /// A validated configuration, and the details to record with it.
 #[derive(Default)]

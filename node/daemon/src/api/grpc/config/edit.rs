@@ -8,8 +8,8 @@ use tonic::Status;
 use super::apply::Attempt;
 use super::commit::Proposal;
 use super::validate;
+use crate::api::errors::{invalid, refuse_if};
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::errors::{invalid, refuse_if};
 use crate::api::grpc::forwarding::reply;
 
 impl ControlService {

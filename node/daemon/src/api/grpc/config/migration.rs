@@ -19,9 +19,9 @@ use leasehold_raft::state::{Command, MigrationChange, MigrationPhase, NO_REHEARS
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Response, Status};
 
+use crate::api::errors::internal;
 use crate::api::grpc::Reply;
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::errors::internal;
 use crate::api::grpc::forwarding::upload::json;
 use crate::api::grpc::wait::{COMPLETION_TIMEOUT, POLL_INTERVAL};
 use crate::director::migration::inspect;

@@ -9,8 +9,8 @@ use leasehold_proto::control::ApplyRequest;
 use tonic::Status;
 
 use super::apply::ClusterChange;
+use crate::api::errors::invalid;
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::errors::invalid;
 use crate::member::cluster_file::ClusterFile;
 
 /// The name of the request's text in error messages.

@@ -17,8 +17,8 @@ use tonic::Status;
 
 use super::apply::{Attempt, retry};
 use super::commit::Proposal;
+use crate::api::errors::{conflict, internal};
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::errors::{conflict, internal};
 use crate::api::grpc::wait::POLL_INTERVAL;
 
 /// A refusal travels in a header, so the number and length of its lines are limited.

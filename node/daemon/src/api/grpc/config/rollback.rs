@@ -9,8 +9,8 @@ use super::apply::Attempt;
 use super::commit::Proposal;
 use super::history::LOCAL_HISTORY_HINT;
 use super::validate;
+use crate::api::errors::check_proposal;
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::errors::check_proposal;
 use crate::api::grpc::forwarding::leader::Leaders;
 use crate::api::grpc::forwarding::reply;
 

@@ -7,8 +7,8 @@ use leasehold_raft::state::{MESSAGE_MAX, State};
 use tonic::Status;
 
 use super::checks::{addresses, backends, firewalld, interfaces, own_real_servers};
+use crate::api::errors::refuse_if;
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::errors::refuse_if;
 use crate::api::grpc::maintenance::overrides;
 
 /// The checks that any node can make, before it forwards an `Apply` to the leader.

@@ -8,8 +8,8 @@ use leasehold_raft::node::NotLeader;
 use tokio::time::Instant;
 use tonic::Status;
 
+use crate::api::errors::no_leader;
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::errors::no_leader;
 use crate::api::grpc::wait::POLL_INTERVAL;
 
 /// How long a call waits for a leader: enough for an election, if there is a quorum.

@@ -1,6 +1,5 @@
 //! Forwards calls to the leader, or to another member.
 
 pub(super) mod leader;
-pub(crate) mod peers;
 pub(super) mod reply;
 pub(super) mod upload;

@@ -5,7 +5,7 @@ use std::error::Error;
 
 use tonic::{Code, Status};
 
-use crate::api::grpc::errors::no_leader;
+use crate::api::errors::no_leader;
 
 /// Converts the result of a forwarded change. After a connection failure the change may have been
 /// made, and a blind retry could undo another operator's change. `check_with` is the subcommand

@@ -10,9 +10,9 @@ use serde::{Deserialize, Serialize};
 use tonic::{Code, Status};
 
 use super::reply;
+use crate::api::errors::{no_leader, not_made};
 use crate::api::grpc::config::apply::Attempt;
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::errors::{no_leader, not_made};
 
 #[derive(Serialize, Deserialize)]
 struct Upload {

@@ -4,9 +4,9 @@ use leasehold_proto::control::{Done, PauseRequest};
 use leasehold_raft::state::{Command, PauseChange, State};
 
 use super::silence::check_period;
+use crate::api::errors::check_supported;
 use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done_if};
-use crate::api::grpc::errors::check_supported;
 use crate::support::utc::utc;
 
 impl ControlService {

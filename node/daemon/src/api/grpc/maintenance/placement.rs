@@ -8,9 +8,9 @@ use leasehold_raft::network::Transport;
 use leasehold_raft::state::{Command, State};
 use tonic::Status;
 
+use crate::api::errors::{check_proposal, check_supported, find_node, no_instance};
 use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done_if};
-use crate::api::grpc::errors::{check_proposal, check_supported, find_node, no_instance};
 use crate::api::grpc::forwarding::reply;
 
 /// How often a move sets its pin, which a grant may [overtake](PinOutcome::Overtaken).

@@ -5,9 +5,9 @@ use leasehold_raft::clock::unix_ms;
 use leasehold_raft::state::{Command, MESSAGE_MAX, Silence};
 use tonic::Status;
 
+use crate::api::errors::check_supported;
 use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done_if};
-use crate::api::grpc::errors::check_supported;
 use crate::support::utc::utc;
 
 /// A silence or a pause lasts at most a week, so that it ends even if it is forgotten.

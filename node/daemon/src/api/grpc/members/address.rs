@@ -8,10 +8,10 @@ use leasehold_raft::identity::check_address;
 use leasehold_raft::state::{Command, State};
 use tonic::{Code, Status};
 
+use crate::api::errors::{check_proposal, check_supported, find_node, refuse_if};
 use crate::api::grpc::Reply;
 use crate::api::grpc::config::checks::addresses;
 use crate::api::grpc::control::{ControlService, done_if};
-use crate::api::grpc::errors::{check_proposal, check_supported, find_node, refuse_if};
 use crate::api::grpc::forwarding::reply;
 
 /// How long to wait for the log to record the new address.

@@ -16,9 +16,9 @@ use leasehold_raft::state::{Command, Outcome};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
+use crate::api::errors::{check_proposal, internal, refuse_if};
 use crate::api::grpc::Reply;
 use crate::api::grpc::config::checks::addresses;
-use crate::api::grpc::errors::{check_proposal, internal, refuse_if};
 use crate::member::dial::Dialer;
 
 pub(crate) struct AdmissionService {

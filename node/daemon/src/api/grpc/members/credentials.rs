@@ -10,9 +10,9 @@ use leasehold_raft::identity::{Token, check_client, describe_client};
 use leasehold_raft::state::{self, CREDENTIALS, Command, CredentialChange, token_id};
 use tonic::{Response, Status};
 
+use crate::api::errors::{check_proposal, check_supported};
 use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done, done_if};
-use crate::api::grpc::errors::{check_proposal, check_supported};
 use crate::api::grpc::wait::COMPLETION_TIMEOUT;
 
 /// The longest lifetime of a join token: a week.

@@ -11,8 +11,8 @@ use leasehold_raft::state::{Command, Member};
 use tonic::Status;
 
 use super::admission::{AdmissionService, refused};
+use crate::api::errors::refuse_if;
 use crate::api::grpc::config::checks::addresses;
-use crate::api::grpc::errors::refuse_if;
 use crate::member::cluster_file::{ClusterFile, Enrolment, reply_to_inquiry, signer, wrong_secret};
 use crate::member::events;
 

@@ -13,9 +13,9 @@ use leasehold_raft::state::{Command, State, WITNESS_REFUSAL};
 use tonic::Status;
 
 use super::address;
+use crate::api::errors::{find_node, refuse_if};
 use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done, done_if};
-use crate::api::grpc::errors::{find_node, refuse_if};
 use crate::api::grpc::forwarding::reply;
 use crate::api::grpc::wait::{COMPLETION_TIMEOUT, POLL_INTERVAL};
 

@@ -10,10 +10,10 @@ use tokio::signal::unix::{SignalKind, signal};
 use tonic::{Code, Status};
 
 use super::{LocalFile, Reading};
+use crate::api::errors::invalid;
 use crate::api::grpc::config::apply::ClusterChange;
 use crate::api::grpc::config::validate;
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::errors::invalid;
 use crate::member::cluster_file::ClusterFile;
 
 pub(super) const EITHER_WAY: &str = "see `leasehold diff`, and run `leasehold apply --keep-serving` \

@@ -9,7 +9,7 @@ use leasehold_model::Config;
 use serde_json::{Value, json};
 
 /// Reads the kernel's IPVS table. This blocks, and can be slow with thousands of services.
-pub(super) fn read(config: &Config) -> Result<Value, Error> {
+pub(crate) fn read(config: &Config) -> Result<Value, Error> {
     let mut ipvs = Ipvs::open()?;
     let client = ipvs.client();
     let info = client.info()?;
@@ -28,7 +28,7 @@ pub(super) fn read(config: &Config) -> Result<Value, Error> {
     }))
 }
 
-pub(super) fn refusal(error: &Error) -> String {
+pub(crate) fn refusal(error: &Error) -> String {
     if matches!(error, Error::NoIpvs) {
         return "this kernel has no IPVS, so Leasehold uses nftables for load balancing by \
              default; see `leasehold status` or `nft list ruleset`, or load the module ip_vs to \

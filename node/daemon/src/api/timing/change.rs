@@ -9,8 +9,8 @@ use leasehold_raft::state::{Command, State, TimingSource};
 use tokio::time::{sleep, timeout};
 use tonic::{Response, Status};
 
+use crate::api::errors::check_supported;
 use crate::api::grpc::control::{ControlService, done_if};
-use crate::api::grpc::errors::check_supported;
 use crate::api::grpc::wait::{COMPLETION_TIMEOUT, POLL_INTERVAL};
 
 /// A timing that the members can run with, and the command that sets it.

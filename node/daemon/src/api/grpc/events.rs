@@ -14,10 +14,10 @@ use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Response, Status};
 
+use crate::api::errors::{internal, no_instance};
 use crate::api::grpc::Reply;
 use crate::api::grpc::config::watch::until_stop;
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::errors::{internal, no_instance};
 
 /// The maximum number of messages queued for one client.
 const QUEUE_CAPACITY: usize = 16;

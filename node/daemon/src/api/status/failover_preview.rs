@@ -7,9 +7,9 @@ use leasehold_node_core::placement::FailoverPreview;
 use leasehold_proto::control::{OutlookRequest, OutlookResponse};
 use tonic::{Response, Status};
 
+use crate::api::errors::internal;
 use crate::api::grpc::Reply;
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::errors::internal;
 
 /// After this timeout, the status is shown without the failover preview.
 const FETCHED_WITHIN: Duration = Duration::from_millis(300);

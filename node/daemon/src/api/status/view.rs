@@ -26,7 +26,7 @@ use tonic::Status;
 use super::checks::LastResults;
 use super::presence::Presence;
 use super::virtual_servers;
-use crate::api::grpc::errors::{no_instance, refuse_if};
+use crate::api::errors::{no_instance, refuse_if};
 use crate::director::health::CheckResults;
 use crate::director::health::summary::Reasons;
 use crate::director::lease::Lateness;
@@ -118,7 +118,7 @@ impl View {
     }
 
     /// The status document without instances and virtual servers.
-    pub(super) fn members(&self) -> serde_json::Result<String> {
+    pub(crate) fn members(&self) -> serde_json::Result<String> {
         let presence = self.presence();
         let witnesses = self.health_reports(&presence.state);
         serde_json::to_string(&self.membership(&presence, &witnesses, None))

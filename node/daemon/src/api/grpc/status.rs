@@ -1,17 +1,5 @@
 //! The read-only calls: `Status`, `Explain`, `KernelTable`, `Events` and the failover preview.
 
-mod checks;
-pub(super) mod events;
-mod failover_preview;
-mod health;
-pub mod host_report;
-mod kernel_table;
-mod outages;
-pub(crate) mod presence;
-pub(crate) mod state_dump;
-pub(crate) mod view;
-pub(crate) mod virtual_servers;
-
 use leasehold_proto::control::{
     ExplainRequest, ExplainResponse, KernelTableResponse, StatusRequest, StatusResponse,
 };
@@ -19,9 +7,10 @@ use tonic::{Response, Status};
 
 use super::control::ControlService;
 use super::forwarding::reply;
+use crate::api::errors::internal;
 use crate::api::grpc::Reply;
-use crate::api::grpc::errors::internal;
 use crate::api::grpc::forwarding::leader::Leaders;
+use crate::api::status::kernel_table;
 
 impl ControlService {
     pub(super) async fn read_status(&self, request: StatusRequest) -> Reply<StatusResponse> {

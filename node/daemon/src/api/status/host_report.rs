@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 use tonic::Response;
 
+use crate::api::errors::internal;
 use crate::api::grpc::Reply;
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::errors::internal;
 use crate::support::log;
 use crate::support::utc::utc;
 

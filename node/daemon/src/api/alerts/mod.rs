@@ -16,7 +16,7 @@ use leasehold_raft::state::{Alert, AlertLog, MigrationPhase, State};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::control::ControlService;
+use crate::api::grpc::control::ControlService;
 use crate::support::paced::Paced;
 use crate::support::utc::utc;
 use crate::support::wake;
