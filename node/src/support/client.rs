@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use hyper_util::rt::TokioIo;
 use leasehold_daemon::api::errors::Advice;
-use leasehold_daemon::api::grpc::serve::{LONGEST_CALL, MESSAGE_LIMIT};
+use leasehold_daemon::api::limits::{LONGEST_CALL, MESSAGE_LIMIT};
 use leasehold_daemon::member::dial::cause;
 use leasehold_proto::control::control_client::ControlClient;
 use leasehold_raft::identity::{ClientCertificate, Directory};

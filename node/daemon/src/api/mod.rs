@@ -1,4 +1,4 @@
-//! The interfaces for operators and their tools: HTTP, metrics and gRPC.
+//! The interfaces for operators and their tools: HTTP, metrics, gRPC and alerts.
 //!
 //! The modules are layered as in `lib.rs`: a module uses only the modules listed below it.
 
@@ -14,5 +14,7 @@ pub(crate) mod timing;
 pub mod status;
 
 pub(crate) mod peers;
+mod propose;
 
 pub mod errors;
+pub mod limits;

@@ -1,4 +1,4 @@
-//! The connections for forwarding operators' calls. All callers share one connection per member.
+//! The connections to the other members' control API. All callers share one connection per member.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use leasehold_raft::node::RaftNode;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
-use crate::api::grpc::transport::serve::{LONGEST_CALL, MESSAGE_LIMIT};
+use crate::api::limits::{LONGEST_CALL, MESSAGE_LIMIT};
 
 /// A connection is closed after this long without a response. Calls in progress then have an
 /// unknown outcome.

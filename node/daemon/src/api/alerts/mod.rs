@@ -16,10 +16,11 @@ use leasehold_raft::state::{Alert, AlertLog, MigrationPhase, State};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use crate::api::grpc::control::ControlService;
 use crate::support::paced::Paced;
 use crate::support::utc::utc;
 use crate::support::wake;
+
+pub(crate) use send::AlertSender;
 
 /// The verdict is polled, because it also changes as time passes.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -28,7 +29,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const PAUSE_FACTOR: u32 = 100;
 
 struct AlertTask {
-    control: ControlService,
+    sender: AlertSender,
+    stopping: watch::Receiver<bool>,
     faults: FaultWatch,
     unrecorded: watch::Sender<AlertLog>,
     schedules: BTreeMap<String, Schedule>,
@@ -36,19 +38,25 @@ struct AlertTask {
 }
 
 /// Runs until the member stops, or is removed.
-pub(crate) async fn run(control: ControlService, mut changes: Paced<Arc<State>>) {
-    tokio::spawn(control.delivery.clone().keep_resolved());
+pub(crate) async fn run(
+    sender: AlertSender,
+    mut changes: Paced<Arc<State>>,
+    stopping: watch::Receiver<bool>,
+) {
+    let AlertSender { view, delivery, .. } = &sender;
+    tokio::spawn(delivery.clone().keep_resolved());
     let mut task = AlertTask {
-        unrecorded: unrecorded::spawn(&control),
-        control: control.clone(),
+        unrecorded: unrecorded::spawn(view.raft.clone(), view.address.data_dir()),
+        sender: sender.clone(),
+        stopping,
         faults: FaultWatch::default(),
         schedules: BTreeMap::new(),
         attempts: JoinSet::new(),
     };
-    while !*control.raft.removed().borrow() {
+    while !*view.raft.removed().borrow() {
         let (state, began) = (changes.borrow_and_update().clone(), Instant::now());
         let settings = &state.config.global.alerts;
-        if control.delivery.handle_settings(settings) {
+        if delivery.handle_settings(settings) {
             task.schedules.values_mut().for_each(Schedule::retry_now);
         }
         let mut channels = Channel::all(settings);
@@ -72,22 +80,22 @@ impl AlertTask {
     fn log(&self) -> AlertLog {
         // In this order, an alert that is being recorded is in at least one of the two.
         let unrecorded = self.unrecorded.borrow().clone();
-        self.control.state().alerts.merged(&unrecorded)
+        self.sender.view.state().alerts.merged(&unrecorded)
     }
 
     fn is_sender(&self, state: &State) -> bool {
-        let ControlService { raft, view, watching, .. } = &self.control;
-        let leads = raft.leadership().borrow().is_leader;
-        !*watching.stopping.borrow()
+        let view = &self.sender.view;
+        let leads = view.raft.leadership().borrow().is_leader;
+        !*self.stopping.borrow()
             && (view.no_quorum().is_some()
                 || is_sender(state, view.node, leads, &self.unrecorded.borrow()))
     }
 
     async fn poll(&mut self, state: &State, channels: &BTreeMap<String, Channel>) {
-        let (view, is_sender) = (&self.control.view, self.is_sender(state));
+        let (view, is_sender) = (&self.sender.view, self.is_sender(state));
         let mut health = None;
         if is_sender {
-            let preview = self.control.fetch_failover_preview_within(INTERVAL).await;
+            let preview = view.fetch_failover_preview_within(INTERVAL).await;
             health = Some(view.cluster_health(&view.presence(), preview.as_ref()));
         }
         let (mut log, now, unix_ms) = (self.log(), boot_now(), unix_ms());
@@ -110,11 +118,10 @@ impl AlertTask {
                 && (view.is_director || !channel.needs_director())
                 && let Some(alert) = schedule.poll((name, channel), &log, now, unix_ms)
             {
-                let (control, name, channel) =
-                    (self.control.clone(), name.clone(), channel.clone());
+                let (sender, name, channel) = (self.sender.clone(), name.clone(), channel.clone());
                 let message = Message::new(&alert, &log, utc);
                 self.attempts.spawn(async move {
-                    let attempt = control.send_from_any_member(&name, &channel, &message).await;
+                    let attempt = sender.send_from_any_member(&name, &channel, &message).await;
                     (name, alert, attempt)
                 });
             }
@@ -133,7 +140,7 @@ impl AlertTask {
     }
 
     fn record(&self, mut alert: Alert) {
-        if !self.control.view.is_director {
+        if !self.sender.view.is_director {
             alert.omit_local_channels();
         }
         self.unrecorded.send_modify(|own| own.merge(&alert));

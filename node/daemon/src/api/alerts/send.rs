@@ -1,39 +1,46 @@
 //! Sends a message to one channel, from this member or from another.
 
+use std::sync::Arc;
+
 use anyhow::{Context, anyhow, ensure};
 use futures::future::join_all;
 use leasehold_model::{Global, NodeId};
 use leasehold_node_core::observability::alerts::{
     Attempt, Candidate, Channel, Message, candidates,
 };
-use leasehold_proto::control::{AlertResult, SendAlertRequest, TestAlertsResponse};
+use leasehold_proto::control::{AlertResult, SendAlertRequest};
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::state::Member;
 use tokio::io::AsyncWriteExt;
 use tokio::net::unix::pipe;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
-use tonic::{Code, Response, Status};
+use tonic::{Code, Response};
 
 use super::formats;
-use crate::api::grpc::Reply;
-use crate::api::grpc::control::ControlService;
+use crate::api::peers::Peers;
+use crate::api::status::view::View;
 use crate::director::notify::Sink;
-use crate::member::delivery::{Mail, Refused};
+use crate::member::delivery::{Delivery, Mail, Refused};
 use crate::support::script::{self, Ended, Job};
 
 /// Limits the threads that can hang while they start `alert_script`.
 static STARTING: Semaphore = Semaphore::const_new(2);
 
-impl ControlService {
-    pub(crate) async fn send_test_alerts(&self) -> Reply<TestAlertsResponse> {
-        let state = self.state();
+#[derive(Clone)]
+pub(crate) struct AlertSender {
+    pub(crate) view: View,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) delivery: Delivery,
+}
+
+impl AlertSender {
+    /// Sends a test from each member to each channel that it can use. `None` if there is no channel.
+    pub(crate) async fn send_tests(&self) -> Option<Vec<AlertResult>> {
+        let state = self.view.state();
         let channels = Channel::all(&state.config.global.alerts);
         if channels.is_empty() {
-            return Err(Status::failed_precondition(
-                "no channel gets alerts; set notification_email and smtp_server, slack, ntfy, \
-                 alertmanager or webhook_alerts in [global.alerts]",
-            ));
+            return None;
         }
         let mut tests = Vec::new();
         for (node, member) in &state.members {
@@ -46,15 +53,11 @@ impl ControlService {
                 });
             }
         }
-        Ok(Response::new(TestAlertsResponse { results: join_all(tests).await }))
+        Some(join_all(tests).await)
     }
 
-    pub(crate) async fn send_for_peer(&self, request: SendAlertRequest) -> Reply<AlertResult> {
-        let message = serde_json::from_str(&request.json).map_err(|error| {
-            Status::invalid_argument(format!("the message is invalid: {error}"))
-        })?;
-        let result = self.send_here(&request.channel, &message).await;
-        Ok(Response::new(to_result(&self.view.name, &request.channel, result)))
+    pub(crate) async fn send_for_peer(&self, channel: &str, message: &Message) -> AlertResult {
+        to_result(&self.view.name, channel, self.send_here(channel, message).await)
     }
 
     /// Tries this member, and then the others in turn, since the fault may be this member's uplink.
@@ -101,7 +104,7 @@ impl ControlService {
                 .connect(node, &member.address)
                 .await
                 .context("the member does not answer")?;
-            let limit = channel.time_limit(&self.state().config.global.alerts);
+            let limit = channel.time_limit(&self.view.state().config.global.alerts);
             let reply = timeout(limit * 2, peer.send_alert(request)).await?;
             reply.map(Response::into_inner).map_err(|status| {
                 let is_old = matches!(status.code(), Code::Unimplemented | Code::PermissionDenied);
@@ -112,7 +115,7 @@ impl ControlService {
     }
 
     async fn send_here(&self, name: &str, message: &Message) -> anyhow::Result<()> {
-        let global = &self.state().config.global;
+        let global = &self.view.state().config.global;
         let channel = Channel::all(&global.alerts).remove(name);
         let channel = channel.filter(|channel| self.view.is_director || !channel.needs_director());
         let channel = channel.context("this member has no such channel")?;

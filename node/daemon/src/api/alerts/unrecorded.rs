@@ -1,24 +1,25 @@
 //! The alerts and deliveries that the cluster's log lacks. They are proposed as soon as that is
 //! possible, and saved until then, so that an incident's end is told after a restart or a `recover`.
 
+use std::path::PathBuf;
+
 use leasehold_raft::identity::SavedFile;
+use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{ALERTS, AlertLog, Command};
 use tokio::sync::watch;
 
 use super::INTERVAL;
-use crate::api::grpc::control::ControlService;
 
-pub(super) fn spawn(control: &ControlService) -> watch::Sender<AlertLog> {
-    let data_dir = control.view.address.data_dir();
+pub(super) fn spawn(raft: RaftNode, data_dir: PathBuf) -> watch::Sender<AlertLog> {
     let unrecorded = SavedFile::ALERTS.keep_saved(data_dir, "an alert may be repeated or lost");
-    tokio::spawn(record(control.clone(), unrecorded.clone()));
+    tokio::spawn(record(raft, unrecorded.clone()));
     unrecorded
 }
 
-async fn record(control: ControlService, unrecorded: watch::Sender<AlertLog>) {
-    let (raft, mut changes) = (&control.raft, unrecorded.subscribe());
+async fn record(raft: RaftNode, unrecorded: watch::Sender<AlertLog>) {
+    let mut changes = unrecorded.subscribe();
     while changes.wait_for(|own| !own.is_empty()).await.is_ok() {
-        let state = control.state();
+        let state = raft.state().borrow().clone();
         unrecorded.send_if_modified(|own| own.remove_known_to(&state.alerts));
         let own = changes.borrow_and_update().clone();
         if state.common_format() >= ALERTS && raft.has_leader() {

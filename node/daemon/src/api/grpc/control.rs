@@ -1,14 +1,9 @@
 //! The table of the control API's calls. Each method identifies the author of a change, and passes
 //! the request to a handler in a sibling module.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use leasehold_dataplane::Sources;
-use leasehold_dataplane::pace::Pace;
 use leasehold_model::Revision;
-use leasehold_node_core::changes::timing_measurement::DiskTest;
-use leasehold_node_core::host::tracking::Facts;
 use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::control_server::Control;
 use leasehold_proto::control::{
@@ -25,23 +20,19 @@ use leasehold_proto::control::{
     SurveyRequest, SurveyResponse, TestAlertsRequest, TestAlertsResponse, WatchRequest,
 };
 use leasehold_raft::identity::{Caller, Identity};
-use leasehold_raft::lease::Profile;
-use leasehold_raft::node::{Proposed, RaftNode};
-use leasehold_raft::state::{Command, State};
-use leasehold_raft::store::Probe;
-use tokio::sync::RwLock;
-use tonic::{Request, Response, Status};
+use leasehold_raft::node::RaftNode;
+use leasehold_raft::state::State;
+use tonic::{Request, Response};
 
-use super::Reply;
 use super::config::apply::retry;
-use super::config::file::LocalFile;
-use super::config::watch;
-use super::events;
+use super::config::{ConfigService, watch};
+use super::forwarding::Forwarder;
 use super::transport::author::Authors;
-use crate::api::errors::check_proposal;
+use super::{Reply, events};
+use crate::api::alerts::AlertSender;
 use crate::api::peers::Peers;
 use crate::api::status::view::View;
-use crate::member::delivery::Delivery;
+use crate::api::timing::ClusterTiming;
 
 #[derive(Clone)]
 pub(crate) struct ControlService {
@@ -50,20 +41,11 @@ pub(crate) struct ControlService {
     pub(crate) identity: Arc<Identity>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) authors: Authors,
-    pub(crate) delivery: Delivery,
-    pub(crate) disk: Probe,
-    pub(crate) last_disk_test: Arc<Mutex<Option<DiskTest>>>,
-    /// The profiles that this node can't run with, and why.
-    pub(crate) unfit: BTreeMap<Profile, String>,
     pub(crate) watching: watch::Watchers,
-    /// This host's cluster file, which need not exist.
-    pub(crate) file: Option<Arc<LocalFile>>,
-    /// The lock that each configuration change takes; see `config/commit.rs`.
-    pub(crate) writers: Arc<RwLock<()>>,
-    /// For a preflight: the results of the running checks, and the source addresses for new checks.
-    pub(crate) tracked: tokio::sync::watch::Receiver<Facts>,
-    pub(crate) sources: Sources,
-    pub(crate) pace: Pace,
+    pub(crate) forwarder: Forwarder,
+    pub(crate) config: ConfigService,
+    pub(crate) alerts: AlertSender,
+    pub(crate) timing: ClusterTiming,
 }
 
 #[tonic::async_trait]
@@ -99,74 +81,81 @@ impl Control for ControlService {
     }
 
     async fn export(&self, request: Request<ExportRequest>) -> Reply<ExportResponse> {
-        self.read_document(request.into_inner()).await
+        self.config.read_document(request.into_inner()).await
     }
 
     async fn apply(&self, request: Request<ApplyRequest>) -> Reply<ApplyResponse> {
         let author = self.authors.of(&request, &request.get_ref().author).await?;
         if request.get_ref().keep_serving {
-            self.allow_preflight(&request)?;
+            self.config.allow_preflight(&request)?;
         }
-        let preflight = request.get_ref().preflight && self.allow_preflight(&request).is_ok();
-        let change =
-            self.parse_change(ApplyRequest { author, preflight, ..request.into_inner() }).await?;
-        self.apply_change(&change).await.map(Response::new)
+        let preflight =
+            request.get_ref().preflight && self.config.allow_preflight(&request).is_ok();
+        let change = self
+            .config
+            .parse_change(ApplyRequest { author, preflight, ..request.into_inner() })
+            .await?;
+        self.config.apply_change(&change).await.map(Response::new)
     }
 
     async fn reload(&self, request: Request<ReloadRequest>) -> Reply<ApplyResponse> {
         let author = self.authors.of(&request, "").await?;
         if self.view.is_director {
-            self.allow_preflight(&request)?;
+            self.config.allow_preflight(&request)?;
         }
-        self.reload_file(&author, request.get_ref().dry_run).await.map(Response::new)
+        self.config.reload_file(&author, request.get_ref().dry_run).await.map(Response::new)
     }
 
     async fn compare_cluster_file(
         &self,
         request: Request<CompareClusterFileRequest>,
     ) -> Reply<CompareClusterFileResponse> {
-        Ok(Response::new(self.compare_file(Revision(request.get_ref().after_revision)).await))
+        Ok(Response::new(
+            self.config.compare_file(Revision(request.get_ref().after_revision)).await,
+        ))
     }
 
     async fn confirm(&self, request: Request<ConfirmRequest>) -> Reply<Done> {
         let author = self.authors.of(&request, "").await?;
-        self.confirm_change(request.into_inner(), &author).await
+        self.config.confirm_change(request.into_inner(), &author).await
     }
 
     async fn edit(&self, request: Request<EditRequest>) -> Reply<ApplyResponse> {
         let author = self.authors.of(&request, &request.get_ref().author).await?;
-        let preflight = request.get_ref().preflight && self.allow_preflight(&request).is_ok();
+        let preflight =
+            request.get_ref().preflight && self.config.allow_preflight(&request).is_ok();
         let request = EditRequest { author, preflight, ..request.into_inner() };
-        retry(|| self.try_edit(&request)).await.map(Response::new)
+        retry(|| self.config.try_edit(&request)).await.map(Response::new)
     }
 
     async fn preflight(&self, request: Request<PreflightRequest>) -> Reply<PreflightResponse> {
-        self.serve_preflight(request).await
+        self.config.serve_preflight(request).await
     }
 
     async fn migrate(&self, request: Request<MigrateRequest>) -> Reply<MigrateResponse> {
-        self.allow_preflight(&request)?;
+        self.config.allow_preflight(&request)?;
         let author = self.authors.of(&request, "").await?;
-        self.advance_migration(request.into_inner(), author).await
+        self.config.advance_migration(request.into_inner(), author).await
     }
 
     async fn inspect_host(
         &self,
         request: Request<InspectHostRequest>,
     ) -> Reply<InspectHostResponse> {
-        self.allow_preflight(&request)?;
-        self.serve_inspection(request.get_ref().applied).await
+        self.config.allow_preflight(&request)?;
+        self.config.serve_inspection(request.get_ref().applied).await
     }
 
     async fn history(&self, request: Request<HistoryRequest>) -> Reply<HistoryResponse> {
-        self.read_history(request.into_inner()).await
+        self.config.read_history(request.into_inner()).await
     }
 
     async fn rollback(&self, request: Request<RollbackRequest>) -> Reply<ApplyResponse> {
         let author = self.authors.of(&request, &request.get_ref().author).await?;
-        let preflight = request.get_ref().preflight && self.allow_preflight(&request).is_ok();
+        let preflight =
+            request.get_ref().preflight && self.config.allow_preflight(&request).is_ok();
         let request = RollbackRequest { author, preflight, ..request.into_inner() };
-        retry(|| self.try_rollback(request.clone())).await.map(Response::new)
+        retry(|| self.config.try_rollback(request.clone())).await.map(Response::new)
     }
 
     type WatchStream = watch::Events;
@@ -279,28 +268,16 @@ impl Control for ControlService {
 }
 
 impl ControlService {
-    pub(crate) fn state(&self) -> Arc<State> {
+    pub(super) fn state(&self) -> Arc<State> {
         self.raft.state().borrow().clone()
-    }
-
-    /// Commits an operator's command, with the author's name for the event journal.
-    pub(crate) async fn propose_for(
-        &self,
-        author: &str,
-        command: Command,
-    ) -> Result<Proposed, Status> {
-        let command = self.state().with_author(author, command);
-        let proposed = check_proposal(self.raft.propose(command).await)?;
-        self.wait_for_standbys(proposed.index).await?;
-        Ok(proposed)
     }
 }
 
-pub(crate) fn done(message: String) -> Response<Done> {
+pub(super) fn done(message: String) -> Response<Done> {
     done_if(true, message)
 }
 
 /// The reply to a request that may have found nothing to change.
-pub(crate) fn done_if(changed: bool, message: String) -> Response<Done> {
+pub(super) fn done_if(changed: bool, message: String) -> Response<Done> {
     Response::new(Done { message, unchanged: !changed })
 }

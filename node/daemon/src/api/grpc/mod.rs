@@ -1,9 +1,10 @@
 //! The gRPC services: for other members, for machines that join with a token, and for clients.
 //!
 //! [`transport`] accepts and authorizes a call, and [`control`] dispatches it to a handler in
-//! [`config`], [`maintenance`], [`members`], [`status`] or [`timing`]. A handler that needs the
-//! leader reaches it through [`forwarding`].
+//! [`alerts`], [`config`], [`events`], [`maintenance`], [`members`], [`status`] or [`timing`].
+//! A handler that needs the leader reaches it through [`forwarding`].
 
+mod alerts;
 pub mod config;
 pub(crate) mod control;
 mod events;
@@ -11,8 +12,9 @@ pub(crate) mod forwarding;
 mod maintenance;
 pub(crate) mod members;
 mod status;
+mod timing;
 pub mod transport;
-pub(super) mod wait;
+mod wait;
 
 // The command line shares limits, checks and the editing code with the daemon.
 pub use config::checks::backends;
@@ -20,4 +22,4 @@ pub use config::edit;
 pub use config::plan::refusal;
 pub use transport::serve;
 
-pub(super) type Reply<T> = tonic::Result<tonic::Response<T>>;
+type Reply<T> = tonic::Result<tonic::Response<T>>;

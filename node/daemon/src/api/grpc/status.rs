@@ -1,7 +1,8 @@
-//! The read-only calls: `Status`, `Explain`, `KernelTable`, `Events` and the failover preview.
+//! The read-only calls: `Status`, `Explain`, `KernelTable`, `HostReport` and the failover preview.
 
 use leasehold_proto::control::{
-    ExplainRequest, ExplainResponse, KernelTableResponse, StatusRequest, StatusResponse,
+    ExplainRequest, ExplainResponse, HostReportResponse, KernelTableResponse, OutlookResponse,
+    StatusRequest, StatusResponse,
 };
 use tonic::{Response, Status};
 
@@ -10,6 +11,8 @@ use super::forwarding::reply;
 use crate::api::errors::internal;
 use crate::api::grpc::Reply;
 use crate::api::grpc::forwarding::leader::Leaders;
+use crate::api::grpc::wait::wait_for_reports;
+use crate::api::status::host_report::HostReport;
 use crate::api::status::kernel_table;
 
 impl ControlService {
@@ -17,7 +20,7 @@ impl ControlService {
         let json = match request.members_only {
             true => self.view.members(),
             false => {
-                let preview = self.fetch_failover_preview().await;
+                let preview = self.view.fetch_failover_preview().await;
                 self.view.status(preview.as_ref(), &self.view.last_results().await)
             }
         };
@@ -26,7 +29,7 @@ impl ControlService {
     }
 
     pub(super) async fn explain_instance(&self, request: ExplainRequest) -> Reply<ExplainResponse> {
-        let leader = self.find_leader(Leaders::Any).await;
+        let leader = self.forwarder.find_leader(Leaders::Any).await;
         // A leader that has lost its quorum still considers itself the leader.
         if let (Ok(None) | Err(_), Some(lost)) = (&leader, self.view.no_quorum()) {
             return Err(Status::unavailable(format!(
@@ -37,7 +40,7 @@ impl ControlService {
         if let Some(mut leader) = leader? {
             return reply::read_only(leader.explain(request).await);
         }
-        self.wait_for_reports().await;
+        wait_for_reports(&self.view).await;
         let instance = request.instance;
         let (json, text) = self.view.explain(&instance).await?;
         Ok(Response::new(ExplainResponse { json, text }))
@@ -50,5 +53,21 @@ impl ControlService {
             .map_err(internal)?
             .map_err(|error| Status::failed_precondition(kernel_table::refusal(&error)))?;
         Ok(Response::new(KernelTableResponse { json: table.to_string() }))
+    }
+
+    pub(super) fn read_failover_preview(&self) -> Reply<OutlookResponse> {
+        let outlook = self
+            .view
+            .compute_failover_preview()
+            .ok_or_else(|| Status::unavailable("this node is not the leader"))?;
+        let json = serde_json::to_string(&outlook).map_err(internal)?;
+        Ok(Response::new(OutlookResponse { json }))
+    }
+
+    pub(super) async fn read_host_report(&self) -> Reply<HostReportResponse> {
+        let cluster_file = self.config.file.as_ref().map(|file| &*file.path);
+        let report = HostReport::read_in_daemon(cluster_file).await;
+        let json = serde_json::to_string(&report).map_err(internal)?;
+        Ok(Response::new(HostReportResponse { json }))
     }
 }

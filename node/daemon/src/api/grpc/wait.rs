@@ -3,30 +3,23 @@
 use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
+use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::State;
 use tonic::Status;
 
 use super::control::ControlService;
 use super::forwarding::leader::FoundLeader;
+use crate::api::status::view::View;
 
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long a call such as `move` or `drain` waits for its change to take effect.
-pub(crate) const COMPLETION_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const COMPLETION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// In how many terms a check may begin, if this node loses the leadership and is elected again.
 const TERMS_MAX: usize = 3;
 
 impl ControlService {
-    /// Waits until every member has reported to this leader, for at most one ttl after the
-    /// election. A new leader starts without reports.
-    pub(super) async fn wait_for_reports(&self) {
-        let elected = self.raft.leadership().borrow().since;
-        while boot_now().since(elected) < self.raft.timing().ttl && !self.view.has_all_reports() {
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
-    }
-
     /// Runs a check that needs the leader's knowledge. Returns `None` once it has passed here, or the
     /// next leader, to which the call must go, if the leadership moves meanwhile.
     ///
@@ -40,7 +33,7 @@ impl ControlService {
             if let Some(answer) = self.check_within_term(&check).await {
                 return answer.map(|()| None);
             }
-            if let Some(leader) = self.leader().await? {
+            if let Some(leader) = self.forwarder.leader().await? {
                 return Ok(Some(leader));
             }
         }
@@ -68,34 +61,43 @@ impl ControlService {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
+}
 
-    /// Waits for up to `limit`, and returns whether the state has passed `test`.
-    pub(super) async fn reaches_state(
-        &self,
-        limit: Duration,
-        test: impl Fn(&State) -> bool,
-    ) -> bool {
-        let mut states = self.raft.state();
-        matches!(tokio::time::timeout(limit, states.wait_for(|state| test(state))).await, Ok(Ok(_)))
+/// Waits until every member has reported to this leader, for at most one ttl after the
+/// election. A new leader starts without reports.
+pub(super) async fn wait_for_reports(view: &View) {
+    let elected = view.raft.leadership().borrow().since;
+    while boot_now().since(elected) < view.raft.timing().ttl && !view.has_all_reports() {
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
 
-    /// Waits for a state in which `find` returns a value.
-    pub(super) async fn wait_for_state<T>(
-        &self,
-        find: impl Fn(&State) -> Option<T>,
-        otherwise: impl Fn() -> String,
-    ) -> Result<T, Status> {
-        let mut states = self.raft.state();
-        let found = async {
-            let state = states.wait_for(|state| find(state).is_some()).await.ok()?;
-            find(&state)
-        };
-        match tokio::time::timeout(COMPLETION_TIMEOUT, found).await {
-            Ok(found) => found.ok_or_else(|| Status::unavailable("this node is stopping")),
-            Err(_) => Err(Status::deadline_exceeded(format!(
-                "{}; `leasehold explain` shows the reason",
-                otherwise()
-            ))),
-        }
+/// Waits for up to `limit`, and returns whether the state has passed `test`.
+pub(super) async fn reaches_state(
+    raft: &RaftNode,
+    limit: Duration,
+    test: impl Fn(&State) -> bool,
+) -> bool {
+    let mut states = raft.state();
+    matches!(tokio::time::timeout(limit, states.wait_for(|state| test(state))).await, Ok(Ok(_)))
+}
+
+/// Waits for a state in which `find` returns a value.
+pub(super) async fn wait_for_state<T>(
+    raft: &RaftNode,
+    find: impl Fn(&State) -> Option<T>,
+    otherwise: impl Fn() -> String,
+) -> Result<T, Status> {
+    let mut states = raft.state();
+    let found = async {
+        let state = states.wait_for(|state| find(state).is_some()).await.ok()?;
+        find(&state)
+    };
+    match tokio::time::timeout(COMPLETION_TIMEOUT, found).await {
+        Ok(found) => found.ok_or_else(|| Status::unavailable("this node is stopping")),
+        Err(_) => Err(Status::deadline_exceeded(format!(
+            "{}; `leasehold explain` shows the reason",
+            otherwise()
+        ))),
     }
 }

@@ -10,10 +10,10 @@ use hyper::http::uri::Authority;
 use hyper::{Method, Request, Response, StatusCode, Version};
 use leasehold_model::Revision;
 use leasehold_node_core::observability::events::{describe_event, known_events};
+use tokio::sync::watch;
 
 use super::cache::Cache;
 use super::holder_probe::{self, HolderProbe};
-use crate::api::grpc::control::ControlService;
 use crate::api::metrics;
 
 const PAGE: &str = include_str!("page.html");
@@ -28,9 +28,9 @@ const JSON: &str = "application/json";
 pub(super) type Answer = Response<Full<Bytes>>;
 
 pub(crate) struct Site {
-    control: ControlService,
     sources: metrics::Sources,
     holder: HolderProbe,
+    stopping: watch::Receiver<bool>,
     metrics: Cache,
     status: Cache,
     events: Cache,
@@ -38,12 +38,12 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn new(
-        control: ControlService,
         sources: metrics::Sources,
         holder: HolderProbe,
+        stopping: watch::Receiver<bool>,
     ) -> Arc<Self> {
         let (metrics, status, events) = Default::default();
-        Arc::new(Self { control, sources, holder, metrics, status, events })
+        Arc::new(Self { sources, holder, stopping, metrics, status, events })
     }
 
     pub(super) async fn answer(self: Arc<Self>, request: Request<()>, is_loopback: bool) -> Answer {
@@ -71,16 +71,16 @@ impl Site {
             path if path.starts_with(holder_probe::PATH) => return self.holder.answer(path),
             "/metrics" => {
                 let scrape = async move {
-                    let preview = site.control.fetch_failover_preview().await;
+                    let preview = site.sources.view.fetch_failover_preview().await;
                     run_blocking(move || Some(site.sources.scrape(preview.as_ref()))).await
                 };
                 (metrics::CONTENT_TYPE, self.metrics.get(scrape).await)
             }
             "/status.json" => {
                 let status = async move {
-                    let outlook = site.control.fetch_failover_preview().await;
-                    let last = site.control.view.last_results().await;
-                    run_blocking(move || site.control.view.status(outlook.as_ref(), &last).ok())
+                    let outlook = site.sources.view.fetch_failover_preview().await;
+                    let last = site.sources.view.last_results().await;
+                    run_blocking(move || site.sources.view.status(outlook.as_ref(), &last).ok())
                         .await
                 };
                 (JSON, self.status.get(status).await)
@@ -102,7 +102,7 @@ impl Site {
 
     /// Handles `/readyz`. A node stays ready during an election, but not without a quorum.
     fn readiness(&self) -> Answer {
-        let (view, state) = (&self.control.view, self.control.state());
+        let (view, state) = (&self.sources.view, self.sources.view.state());
         let has_started = state
             .members
             .get(&view.node)
@@ -111,7 +111,7 @@ impl Site {
             "removed from the cluster".to_owned()
         } else if view.has_lost_fork() {
             "lost a fork of the history".to_owned()
-        } else if *self.control.watching.stopping.borrow() {
+        } else if *self.stopping.borrow() {
             "stopping".to_owned()
         } else if let Some(lost) = view.no_quorum() {
             format!("no quorum: {}", lost.voters)
@@ -124,8 +124,8 @@ impl Site {
     }
 
     fn events(&self) -> Option<String> {
-        let outbox = self.control.view.outbox.borrow().clone();
-        let events = known_events(&self.control.state(), &outbox, Revision(0));
+        let outbox = self.sources.view.outbox.borrow().clone();
+        let events = known_events(&self.sources.view.state(), &outbox, Revision(0));
         serde_json::to_string(&events.iter().map(|event| describe_event(event)).collect::<Vec<_>>())
             .ok()
     }

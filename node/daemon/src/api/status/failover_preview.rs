@@ -4,12 +4,11 @@ use std::time::{Duration, Instant};
 
 use leasehold_node_core::lease::leader::PlacementInput;
 use leasehold_node_core::placement::FailoverPreview;
-use leasehold_proto::control::{OutlookRequest, OutlookResponse};
-use tonic::{Response, Status};
+use leasehold_node_core::quorum::votes::wanted_voters;
+use leasehold_proto::control::OutlookRequest;
+use leasehold_raft::state::State;
 
-use crate::api::errors::internal;
-use crate::api::grpc::Reply;
-use crate::api::grpc::control::ControlService;
+use super::view::View;
 
 /// After this timeout, the status is shown without the failover preview.
 const FETCHED_WITHIN: Duration = Duration::from_millis(300);
@@ -17,15 +16,7 @@ const FETCHED_WITHIN: Duration = Duration::from_millis(300);
 /// The same while the renewals show that the leader is alive. TCP may be repeating a lost packet.
 const FETCHED_FROM_LIVE_LEADER_WITHIN: Duration = Duration::from_secs(2);
 
-impl ControlService {
-    pub(crate) fn read_failover_preview(&self) -> Reply<OutlookResponse> {
-        let outlook = self
-            .compute_failover_preview()
-            .ok_or_else(|| Status::unavailable("this node is not the leader"))?;
-        let json = serde_json::to_string(&outlook).map_err(internal)?;
-        Ok(Response::new(OutlookResponse { json }))
-    }
-
+impl View {
     /// Gets the preview from the leader. `None` if there is no leader, or it is slow or too old.
     pub(crate) async fn fetch_failover_preview(&self) -> Option<FailoverPreview> {
         let until = Instant::now() + FETCHED_FROM_LIVE_LEADER_WITHIN;
@@ -40,10 +31,10 @@ impl ControlService {
 
     fn is_leader_alive(&self) -> bool {
         let leader = self.raft.leadership().borrow().leader;
-        let liveness = self.view.liveness.borrow().clone();
+        let liveness = self.liveness.borrow().clone();
         liveness.has_quorum
             && leader.is_some_and(|node| !liveness.failed.contains_key(&node))
-            && self.view.no_quorum.borrow().is_none()
+            && self.no_quorum.borrow().is_none()
     }
 
     pub(crate) async fn fetch_failover_preview_within(
@@ -66,16 +57,31 @@ impl ControlService {
     }
 
     /// Computes the preview. `None` unless this node is the leader and has a quorum.
-    fn compute_failover_preview(&self) -> Option<FailoverPreview> {
+    pub(crate) fn compute_failover_preview(&self) -> Option<FailoverPreview> {
         let leads = self.raft.leadership().borrow().is_leader;
         if !leads || !self.raft.has_leader() {
             return None;
         }
-        let (state, reports) = (self.state(), self.view.governor.reports());
+        let (state, reports) = (self.state(), self.governor.reports());
         let situation = PlacementInput::new(&state, &reports, |_, _| false);
         let (directors, slots) = (situation.directors(), situation.slots());
         let mut preview = FailoverPreview::of(&state, &directors, &slots, self.raft.node());
         preview.moving |= self.is_vote_moving(&state);
         Some(preview)
     }
+
+    /// Whether a single vote or a spare has yet to move. Only a voter knows which members have failed.
+    pub(crate) fn is_vote_moving(&self, state: &State) -> bool {
+        let failed = self.raft.liveness().borrow().failed_members();
+        has_few_voters(state) && state.voters != [wanted_voters(state, &failed)]
+    }
+}
+
+/// Whether one member has the only vote, or two vote: while it moves, or beside a spare.
+pub(crate) fn has_few_voters(state: &State) -> bool {
+    state.dynamic_quorum
+        && state
+            .voters
+            .last()
+            .is_some_and(|voters| voters.iter().filter(|voter| !voter.is_spare()).count() <= 2)
 }

@@ -1,4 +1,4 @@
-//! Handles `HostReport`: what a bug report needs of this machine. It may contain secrets.
+//! What a bug report needs of this machine. It may contain secrets.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -8,15 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use leasehold_node_config::text;
-use leasehold_proto::control::HostReportResponse;
 use leasehold_raft::clock::unix_ms;
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
-use tonic::Response;
 
-use crate::api::errors::internal;
-use crate::api::grpc::Reply;
-use crate::api::grpc::control::ControlService;
 use crate::support::log;
 use crate::support::utc::utc;
 
@@ -76,6 +71,15 @@ impl HostReport {
         report
     }
 
+    /// The report with what only the running daemon knows: its command line and its log.
+    pub(crate) async fn read_in_daemon(cluster_file: Option<&Path>) -> Self {
+        let mut report = Self::read(cluster_file).await;
+        let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+        report.add("command_line", Ok(words.collect::<Vec<_>>().join(" ")));
+        report.topics.insert("log".to_owned(), log::recent_lines());
+        report
+    }
+
     fn add(&mut self, topic: &str, text: anyhow::Result<String>) {
         match text {
             Ok(text) => {
@@ -95,15 +99,4 @@ pub async fn output(command: &mut Command, limit: Duration) -> anyhow::Result<St
     let complaint = complaint.lines().last().unwrap_or("it failed");
     ensure!(ended.status.success() || !ended.stdout.is_empty(), "{complaint}");
     Ok(String::from_utf8_lossy(&ended.stdout).into_owned())
-}
-
-impl ControlService {
-    pub(crate) async fn read_host_report(&self) -> Reply<HostReportResponse> {
-        let mut report = HostReport::read(self.file.as_ref().map(|file| &*file.path)).await;
-        let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
-        report.add("command_line", Ok(words.collect::<Vec<_>>().join(" ")));
-        report.topics.insert("log".to_owned(), log::recent_lines());
-        let json = serde_json::to_string(&report).map_err(internal)?;
-        Ok(Response::new(HostReportResponse { json }))
-    }
 }

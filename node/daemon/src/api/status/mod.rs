@@ -2,7 +2,8 @@
 //! Start reading at [`view`].
 
 mod checks;
-mod failover_preview;
+mod explain;
+pub(super) mod failover_preview;
 mod health;
 pub mod host_report;
 pub(super) mod kernel_table;

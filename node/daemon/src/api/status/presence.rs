@@ -41,7 +41,7 @@ enum Source {
 
 impl View {
     pub(crate) fn presence(&self) -> Presence {
-        let state = self.raft.state().borrow().clone();
+        let state = self.state();
         let (no_quorum, leads) = (self.no_quorum(), self.raft.leadership().borrow().is_leader);
         let source = if no_quorum.is_some() {
             Source::Polling(self.raft.unreachable_peers())

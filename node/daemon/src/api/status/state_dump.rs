@@ -3,7 +3,7 @@
 use leasehold_node_core::observability::status::Status;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::api::grpc::control::ControlService;
+use super::view::View;
 use crate::support::log::REQUESTED;
 use crate::support::status::decode;
 
@@ -17,7 +17,7 @@ macro_rules! fields {
     };
 }
 
-pub(crate) async fn on_signal(control: ControlService) {
+pub(crate) async fn on_signal(view: View) {
     let signals = [SignalKind::user_defined1(), SignalKind::user_defined2()].map(signal);
     let [Ok(mut first), Ok(mut second)] = signals else {
         return tracing::warn!("cannot listen for SIGUSR1 and SIGUSR2");
@@ -28,7 +28,7 @@ pub(crate) async fn on_signal(control: ControlService) {
             Some(()) = second.recv() => {}
             else => return,
         }
-        let (view, preview) = (&control.view, control.fetch_failover_preview().await);
+        let preview = view.fetch_failover_preview().await;
         let health = view.cluster_health(&view.presence(), preview.as_ref());
         let mut lines = vec![health.headline];
         lines.extend(health.conditions.iter().map(|condition| condition.line()));

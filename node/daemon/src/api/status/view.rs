@@ -1,6 +1,7 @@
-//! Builds the output of `status` and `explain`.
+//! Builds the output of `status`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
@@ -8,11 +9,10 @@ use leasehold_dataplane::service::Health;
 use leasehold_dataplane::vrrp::wire::Reason;
 use leasehold_model::{Code, Down, Eligibility, GroupId, Instance, NodeId, Role, Tag};
 use leasehold_node_config::cluster_file::ArbiterSetting;
-use leasehold_node_core::lease::leader::PlacementInput;
 use leasehold_node_core::lease::member::OpenLeases;
 use leasehold_node_core::lease::renewals::{Liveness, PathStatus};
 use leasehold_node_core::observability::events::{NoQuorum, Outbox};
-use leasehold_node_core::observability::real_servers::{self, DirectorReport};
+use leasehold_node_core::observability::real_servers::DirectorReport;
 use leasehold_node_core::observability::status::{self, Membership, Priority};
 use leasehold_node_core::placement::{self, FailoverPreview, Successor};
 use leasehold_node_core::quorum::votes::{share_a_vote, wanted_voters};
@@ -21,12 +21,11 @@ use leasehold_raft::clock::unix_ms;
 use leasehold_raft::node::{Leadership, RaftNode};
 use leasehold_raft::state::{Lease, Member, State};
 use tokio::sync::watch;
-use tonic::Status;
 
 use super::checks::LastResults;
 use super::presence::Presence;
 use super::virtual_servers;
-use crate::api::errors::{no_instance, refuse_if};
+use crate::api::peers::Peers;
 use crate::director::health::CheckResults;
 use crate::director::health::summary::Reasons;
 use crate::director::lease::Lateness;
@@ -44,10 +43,11 @@ pub(crate) struct View {
     pub(crate) incarnation: u64,
     pub(crate) is_director: bool,
     pub(crate) raft: RaftNode,
+    /// For the failover preview, which comes from the leader.
+    pub(crate) peers: Arc<Peers>,
     pub(crate) governor: governor::Handle,
     pub(crate) open: watch::Receiver<OpenLeases>,
     pub(crate) lateness: watch::Receiver<Lateness>,
-    pub(crate) claim_time: watch::Receiver<Option<Duration>>,
     pub(crate) health: watch::Receiver<Health>,
     pub(crate) reasons: watch::Receiver<Reasons>,
     pub(crate) check_results: OnDemand<CheckResults>,
@@ -65,6 +65,10 @@ pub(crate) struct View {
 }
 
 impl View {
+    pub(crate) fn state(&self) -> Arc<State> {
+        self.raft.state().borrow().clone()
+    }
+
     fn timing(&self, state: &State) -> status::Timing {
         let timing = state.timing(self.raft.timing());
         let longer = state.retimed.and_then(|retimed| retimed.longer);
@@ -352,7 +356,7 @@ impl View {
     }
 
     /// Each director's health check results. Only the leader has the results of other directors.
-    fn health_reports<'a>(&self, state: &'a State) -> Vec<DirectorReport<'a>> {
+    pub(super) fn health_reports<'a>(&self, state: &'a State) -> Vec<DirectorReport<'a>> {
         let reports = self.governor.reports();
         let directors = state.members.iter().filter(|(_, member)| member.role == Role::Director);
         let witness = |(id, member): (&NodeId, &'a Member)| {
@@ -382,35 +386,6 @@ impl View {
         }
     }
 
-    pub(crate) async fn explain(&self, instance: &str) -> Result<(String, String), Status> {
-        let state = self.raft.state().borrow().clone();
-        let Some(group) = state.group_named(instance) else {
-            return Err(no_instance(&state, instance));
-        };
-        let explanation = self.governor.explain(group).await;
-        let explanation =
-            explanation.ok_or_else(|| Status::unavailable("this node is no longer the leader"))?;
-        let disagreements = self.disagreements(&state, group);
-        let encoded = serde_json::to_value(&explanation).and_then(|mut json| {
-            json["disagreements"] = serde_json::to_value(&disagreements)?;
-            serde_json::to_string(&json)
-        });
-        let json = encoded
-            .map_err(|error| Status::internal(format!("encoding the explanation: {error}")))?;
-        Ok((json, explanation.to_string() + &real_servers::text(&disagreements)))
-    }
-
-    /// The real servers of this group that some directors report as up and others as down.
-    fn disagreements(&self, state: &State, group: GroupId) -> Vec<real_servers::Disagreement> {
-        let lease = state.leases.get(&group).filter(|_| state.owner(group).is_none());
-        let holder = lease.and_then(|lease| lease.holder);
-        let holder =
-            holder.and_then(|id| state.members.get(&id)).map(|member| member.name.as_str());
-        let names: Vec<_> = state.all_groups().filter(|(_, id)| **id == group).collect();
-        let served = |instance: &str| names.iter().any(|(name, _)| *name == instance);
-        real_servers::disagreements(&state.config, &self.health_reports(state), holder, served)
-    }
-
     /// Whether connectivity is one-way: this node reaches the leader, but the leader's requests do
     /// not arrive here.
     pub(super) fn is_unreached(&self, leadership: &Leadership) -> bool {
@@ -424,22 +399,6 @@ impl View {
     pub(crate) fn has_all_reports(&self) -> bool {
         let reports = self.governor.reports();
         self.raft.state().borrow().members.keys().all(|node| reports.get(*node).is_some())
-    }
-
-    /// Fails if `node` is not eligible for `instance`, so that a move there could not succeed.
-    pub(crate) fn can_hold(&self, instance: &str, node: NodeId) -> Result<(), Status> {
-        let state = self.raft.state().borrow().clone();
-        let reports = self.governor.reports();
-        let situation = PlacementInput::new(&state, &reports, |_, _| false);
-        let (directors, slots) = (situation.directors(), situation.slots());
-        let director = directors.iter().position(|director| director.node == node);
-        let slot = slots.iter().find(|slot| Some(slot.group) == state.group_named(instance));
-        let (Some(director), Some(slot)) = (director, slot) else {
-            return Err(no_instance(&state, instance));
-        };
-        let candidacies = placement::Comparison::of(&directors, &slots).candidacies(slot);
-        let bar = candidacies[director].bars().next().map(placement::describe_bar);
-        refuse_if(bar.map(|bar| format!("{}: {bar}", directors[director].name)))
     }
 }
 

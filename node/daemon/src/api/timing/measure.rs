@@ -8,14 +8,12 @@ use leasehold_model::NodeId;
 use leasehold_node_core::changes::timing_measurement::{
     DiskTest, MemberMeasurement, TimingMeasurement,
 };
-use leasehold_proto::control::{SurveyRequest, SurveyResponse};
+use leasehold_proto::control::SurveyRequest;
 use leasehold_raft::clock::boot_now;
 use leasehold_raft::state::Member;
-use serde_json::json;
 use tokio::time::timeout;
-use tonic::{Response, Status};
 
-use crate::api::grpc::control::ControlService;
+use super::ClusterTiming;
 
 const SAMPLES: usize = 5;
 /// The timeout for all disk samples together. If the samples time out, this duration is reported as
@@ -24,26 +22,14 @@ const SYNCS_WITHIN: Duration = Duration::from_secs(2);
 /// A member is reported as not responding if its measurement takes longer than this.
 const MEASURED_WITHIN: Duration = Duration::from_secs(8);
 
-impl ControlService {
-    pub(crate) async fn read_measurement(
-        &self,
-        request: SurveyRequest,
-    ) -> Result<Response<SurveyResponse>, Status> {
-        let survey = match request.local {
-            true => TimingMeasurement {
-                members: [(self.view.name.clone(), self.measure().await)].into(),
-            },
-            false => self.measure_all().await,
-        };
-        let profile = survey.recommended();
-        // `bears` is the old name of `recommended`.
-        let json = json!({ "recommended": profile, "bears": profile, "members": survey.members });
-        Ok(Response::new(SurveyResponse { json: json.to_string() }))
+impl ClusterTiming {
+    pub(crate) async fn measure_here(&self) -> TimingMeasurement {
+        TimingMeasurement { members: [(self.name.clone(), self.measure().await)].into() }
     }
 
-    pub(super) async fn measure_all(&self) -> TimingMeasurement {
+    pub(crate) async fn measure_all(&self) -> TimingMeasurement {
         let ask = async |(node, member): (NodeId, Member)| {
-            let conditions = match node == self.view.node {
+            let conditions = match node == self.node {
                 true => self.measure().await,
                 false => timeout(MEASURED_WITHIN, self.measure_remote(node, &member))
                     .await
@@ -70,14 +56,14 @@ impl ControlService {
 
     /// Measures this node. Returns `None` if a disk sync fails.
     async fn measure(&self) -> Option<MemberMeasurement> {
-        let others = self.started().filter(|(node, _)| *node != self.view.node);
+        let others = self.started().filter(|(node, _)| *node != self.node);
         let round_trips = join_all(others.map(|(node, member)| self.round_trip(node, member)));
         let (round_trips, sync_us) = join(round_trips, self.sync_us()).await;
         Some(MemberMeasurement {
             round_trips_us: round_trips.into_iter().collect(),
             sync_us: sync_us?,
-            late_us: micros(self.view.lateness.borrow().recent()),
-            claim_us: self.view.claim_time.borrow().map(micros),
+            late_us: micros(self.lateness.borrow().recent()),
+            claim_us: self.claim_time.borrow().map(micros),
             unfit: self.unfit.clone(),
         })
     }

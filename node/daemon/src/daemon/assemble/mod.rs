@@ -29,16 +29,21 @@ use tokio::sync::{Semaphore, mpsc, watch};
 use super::channels::Channels;
 use super::start::Http;
 use super::stop::{Running, Serving};
-use crate::api::grpc::config::confirm;
+use crate::api::alerts::{self, AlertSender};
 use crate::api::grpc::config::file::{LocalFile, follow, reload};
 use crate::api::grpc::config::watch::{MAX_WATCHERS, Watchers};
+use crate::api::grpc::config::{ConfigService, confirm};
 use crate::api::grpc::control::ControlService;
+use crate::api::grpc::forwarding::Forwarder;
 use crate::api::grpc::members::admission::{AdmissionService, MAX_CONCURRENT_JOINS};
 use crate::api::grpc::transport::author::Authors;
 use crate::api::grpc::transport::serve::{self, Services};
 use crate::api::grpc::transport::standard_services;
 use crate::api::peers::Peers;
+use crate::api::status::state_dump;
 use crate::api::status::view::View;
+use crate::api::timing::ClusterTiming;
+use crate::api::timing::change::tune;
 use crate::api::{http, metrics};
 use crate::director::guard::pipe::GuardPipe;
 use crate::director::{guard, lease, own_real_servers};
@@ -299,19 +304,20 @@ impl Daemon {
         outages
     }
 
-    /// Starts the tasks that change the cluster as an operator would.
+    /// Starts the tasks that inform an operator, or change the cluster as one would.
     fn start_operator_tasks(&self, control: &ControlService, operators: &Handle) {
-        operators.spawn(crate::api::status::state_dump::on_signal(control.clone()));
-        operators.spawn(crate::api::timing::change::tune(control.clone()));
-        operators.spawn(crate::api::alerts::run(control.clone(), self.state.clone()));
-        operators.spawn(reload::on_sighup(control.clone()));
-        if control.view.is_director {
+        let ControlService { view, config, timing, alerts, watching, .. } = control;
+        operators.spawn(state_dump::on_signal(view.clone()));
+        operators.spawn(tune(timing.clone()));
+        operators.spawn(alerts::run(alerts.clone(), self.state.clone(), watching.stopping.clone()));
+        operators.spawn(reload::on_sighup(config.clone()));
+        if view.is_director {
             operators.spawn(confirm::revert_when_due(self.raft.clone(), self.settings.incarnation));
         }
         let Some(file) = self.cluster_file.clone() else { return };
         let (settings, report) = (self.settings.clone(), self.report.clone());
         operators.spawn(crate::member::secret::watch(file.path.clone(), settings, report));
-        operators.spawn(follow::run(control.clone(), file, self.report.clone()));
+        operators.spawn(follow::run(config.clone(), file, self.report.clone()));
     }
 
     fn start_http(
@@ -322,14 +328,14 @@ impl Daemon {
         mut stopped: watch::Receiver<bool>,
     ) -> anyhow::Result<Thread> {
         let sources = metrics::Sources {
-            view: control.view.clone(),
+            view: control.view,
             store,
             pin_dir: self.pin_dir.clone(),
             tallies: self.channels.tallies.reader(),
             tracked: self.channels.tracked.reader(),
             keepalived_names: http.keepalived_names,
         };
-        let site = http::Site::new(control, sources, self.holder_probe());
+        let site = http::Site::new(sources, self.holder_probe(), control.watching.stopping);
         thread::spawn("http", async move || {
             // HTTP is unauthenticated, so its clients must not take CPU time from heartbeats.
             priority::lower_thread();
@@ -349,11 +355,11 @@ impl Daemon {
             is_director: self.settings.role == Role::Director,
             raft: self.raft.clone(),
             governor: self.governor.clone(),
+            peers: Peers::new(self.dialer.clone(), self.raft.clone()),
             address,
             arbiter: self.cluster_file.as_ref().map(|file| file.arbiter.subscribe()),
             open: channels.open.reader(),
             lateness: channels.lateness.reader(),
-            claim_time: channels.claim_time.reader(),
             health: channels.health.reader(),
             reasons: channels.reasons.reader(),
             check_results: channels.check_results.clone(),
@@ -379,22 +385,43 @@ impl Daemon {
         let Self { raft, dialer, .. } = self;
         let (ending, ends) = watch::channel(false);
         let seats = Arc::new(Semaphore::new(MAX_WATCHERS));
-        let control = ControlService {
-            watching: Watchers { state: raft.state(), stopping: ends, permits: seats },
+        let peers = view.peers.clone();
+        let forwarder = Forwarder { raft: raft.clone(), view: view.clone(), peers: peers.clone() };
+        let timing = ClusterTiming {
+            node: self.settings.node,
+            name: self.settings.name.clone(),
             raft: raft.clone(),
-            view,
-            identity: dialer.identity.clone(),
-            peers: Peers::new(dialer.clone(), raft.clone()),
-            authors: Authors::default(),
-            file: self.cluster_file.clone(),
-            writers: Arc::default(),
-            delivery: self.delivery.clone(),
-            tracked: self.channels.tracked.reader(),
-            sources: dialer.sources.clone(),
-            pace: self.pace.clone(),
+            peers: peers.clone(),
+            lateness: self.channels.lateness.reader(),
+            claim_time: self.channels.claim_time.reader(),
             disk,
             last_disk_test: Arc::default(),
             unfit,
+        };
+        let config = ConfigService {
+            raft: raft.clone(),
+            view: view.clone(),
+            peers: peers.clone(),
+            forwarder: forwarder.clone(),
+            timing: timing.clone(),
+            file: self.cluster_file.clone(),
+            writers: Arc::default(),
+            tracked: self.channels.tracked.reader(),
+            sources: dialer.sources.clone(),
+            pace: self.pace.clone(),
+        };
+        let delivery = self.delivery.clone();
+        let control = ControlService {
+            watching: Watchers { state: raft.state(), stopping: ends, permits: seats },
+            alerts: AlertSender { view: view.clone(), peers: peers.clone(), delivery },
+            raft: raft.clone(),
+            view,
+            identity: dialer.identity.clone(),
+            peers,
+            authors: Authors::default(),
+            forwarder,
+            config,
+            timing,
         };
         (control, ending)
     }

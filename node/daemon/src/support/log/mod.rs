@@ -62,10 +62,16 @@ fn directives(level: Option<Level>, rust_log: Option<String>) -> String {
     format!("{},leasehold={own},openraft=off", own.min(LevelFilter::INFO))
 }
 
-/// Expands short targets: `leasehold::vrrp` means `leasehold::director::vrrp`.
+/// Expands short targets: `leasehold::vrrp` means `leasehold::director::vrrp`. A module that has
+/// moved is also found by its earlier path.
 fn with_module_paths(filter: &str) -> String {
     let expand = |directive: &str| {
         let rest = directive.strip_prefix("leasehold::")?;
+        if let Some(module) = rest.strip_prefix("api::grpc::")
+            && ["alerts", "status", "timing"].iter().any(|moved| module.starts_with(moved))
+        {
+            return Some(format!("leasehold::api::{module}"));
+        }
         let (name, rest) = rest.split_at(rest.find([':', '=', '[']).unwrap_or(rest.len()));
         let folder = match name {
             "adverts" | "guard" | "handover" | "health" | "kernel" | "lease" | "notify"
@@ -95,6 +101,14 @@ mod tests {
         assert_eq!(of(None, "debug"), "info,leasehold=debug,openraft=off");
         assert_eq!(of(None, "info,openraft=debug"), "info,openraft=debug");
         assert_eq!(of(Some(Level::WARN), "h2=trace"), "warn,leasehold=warn,openraft=off");
+    }
+
+    #[test]
+    fn an_earlier_path_selects_the_moved_module() {
+        assert_eq!(
+            with_module_paths("leasehold::api::grpc::alerts::send=off,leasehold::api::grpc::wait"),
+            "leasehold::api::alerts::send=off,leasehold::api::grpc::wait"
+        );
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! [`ControlService::apply_change`], which the `Apply` call, the first start and a reload all use:
+//! [`ConfigService::apply_change`], which the `Apply` call, the first start and a reload all use:
 //!
 //! 1. Run the checks that any node can make.
 //! 2. Forward the change, unless this node is the leader. The leader begins again at step 1.
@@ -20,9 +20,8 @@ use tonic::Status;
 
 use super::commit::{Additions, Proposal};
 use super::history::LOCAL_HISTORY_HINT;
-use super::{confirm, validate};
+use super::{ConfigService, confirm, validate};
 use crate::api::errors::{check_supported, no_leader, not_made, refuse_if};
-use crate::api::grpc::control::ControlService;
 use crate::api::grpc::forwarding::leader::Leaders;
 use crate::member::cluster_file::ClusterFile;
 
@@ -58,7 +57,7 @@ impl ClusterChange {
     }
 }
 
-impl ControlService {
+impl ConfigService {
     pub(crate) async fn apply_change(
         &self,
         change: &ClusterChange,
@@ -95,13 +94,13 @@ impl ControlService {
         // not depend on the leader's state, which is stale if the leader is new or cut off.
         let is_plain = !change.dry_run && !change.keep_serving && change.file.is_none();
         let leader = if is_plain {
-            self.leader().await?
+            self.forwarder.leader().await?
         } else {
-            self.confirmed_leader(Leaders::OnlyDirectors, LOCAL_HISTORY_HINT).await?
+            self.forwarder.confirmed_leader(Leaders::OnlyDirectors, LOCAL_HISTORY_HINT).await?
         };
         if let Some(leader) = leader {
             let (request, config) = (change.to_request(), change.config.as_deref());
-            return self.forward_apply(leader, &request, config).await;
+            return self.forwarder.forward_apply(leader, &request, config).await;
         }
         let changed_settings = change.settings().changes_since(self.settings());
         let proposal = self.prepare_proposal(change).await?;

@@ -18,9 +18,9 @@ use tonic::Status;
 use super::apply::Attempt;
 use super::checks::disk_space;
 use super::checks::results::Awaited;
-use super::validate;
+use super::{ConfigService, validate};
 use crate::api::errors::{check_proposal, conflict};
-use crate::api::grpc::control::ControlService;
+use crate::api::propose::wait_for_standbys;
 
 /// A validated configuration, and the details to record with it.
 #[derive(Default)]
@@ -63,7 +63,7 @@ pub(super) struct ConfigLock {
     exclusive: OwnedRwLockWriteGuard<()>,
 }
 
-impl ControlService {
+impl ConfigService {
     /// Commits a small configuration whole. For a large configuration, commits only the
     /// differences.
     pub(super) async fn commit(&self, proposal: Proposal) -> Attempt {
@@ -146,7 +146,7 @@ impl ControlService {
         outcome: &Outcome,
         awaited: Option<Awaited>,
     ) -> Result<ApplyResponse, Status> {
-        answer.warnings.extend(self.wait_for_standbys(index).await?);
+        answer.warnings.extend(wait_for_standbys(&self.raft, index).await?);
         let &Outcome::Applied { revision, changed } = outcome else {
             return Err(Status::internal("internal error: unexpected result of an apply"));
         };

@@ -11,8 +11,10 @@ use leasehold_raft::state::{Command, Note, Outcome, State};
 use tokio::time::timeout;
 use tonic::Status;
 
+use super::ConfigService;
 use crate::api::grpc::Reply;
-use crate::api::grpc::control::{ControlService, done_if};
+use crate::api::grpc::control::done_if;
+use crate::api::propose::propose_for;
 
 const ALLOWED_MS: RangeInclusive<u64> = 1000..=24 * 3600 * 1000;
 
@@ -26,7 +28,7 @@ pub(super) fn check_time(within_ms: u64) -> Result<(), Status> {
     Err(Status::invalid_argument("--confirm-within must be from 1s to 24h"))
 }
 
-impl ControlService {
+impl ConfigService {
     pub(crate) async fn confirm_change(
         &self,
         request: ConfirmRequest,
@@ -46,7 +48,7 @@ impl ControlService {
                 message.map(|message| format!(" (\"{message}\")")).unwrap_or_default()
             )));
         };
-        let outcome = self.propose_for(author, Command::Confirm { revision }).await?.outcome;
+        let outcome = propose_for(&self.raft, author, Command::Confirm { revision }).await?.outcome;
         let changed = outcome == Outcome::Applied { revision, changed: true };
         Ok(done_if(changed, format!("revision {revision} is confirmed")))
     }

@@ -7,14 +7,13 @@ use tonic::Status;
 
 use super::apply::Attempt;
 use super::commit::Proposal;
-use super::validate;
+use super::{ConfigService, validate};
 use crate::api::errors::{invalid, refuse_if};
-use crate::api::grpc::control::ControlService;
 use crate::api::grpc::forwarding::reply;
 
-impl ControlService {
+impl ConfigService {
     pub(crate) async fn try_edit(&self, request: &EditRequest) -> Attempt {
-        if let Some(mut leader) = self.leader().await? {
+        if let Some(mut leader) = self.forwarder.leader().await? {
             let answer = leader.edit(request.clone()).await;
             return Ok(Some(reply::change_or_dry_run(request.dry_run, answer)?.into_inner()));
         }

@@ -10,10 +10,11 @@ use leasehold_raft::network::Transport;
 use leasehold_raft::state::RevisionView;
 use tonic::{Response, Status};
 
+use super::ConfigService;
 use crate::api::grpc::Reply;
-use crate::api::grpc::control::ControlService;
 use crate::api::grpc::forwarding::leader::{FoundLeader, Leaders};
 use crate::api::grpc::forwarding::reply;
+use crate::api::grpc::wait::reaches_state;
 
 /// The advice in the error message if no leader can be confirmed.
 pub(super) const LOCAL_HISTORY_HINT: &str =
@@ -21,7 +22,7 @@ pub(super) const LOCAL_HISTORY_HINT: &str =
 
 const LOCAL_EXPORT_HINT: &str = "read this node's copy with `leasehold export --local`";
 
-impl ControlService {
+impl ConfigService {
     pub(crate) async fn read_document(&self, request: ExportRequest) -> Reply<ExportResponse> {
         if !request.local
             && let Some(mut leader) = self.source_of(request.revision).await?
@@ -45,7 +46,8 @@ impl ControlService {
 
     /// The leader, unless this node can export `revision` itself.
     async fn source_of(&self, revision: Option<u64>) -> FoundLeader {
-        let find = |among| self.confirmed_leader_with(among, LOCAL_EXPORT_HINT, suggest_local);
+        let find =
+            |among| self.forwarder.confirmed_leader_with(among, LOCAL_EXPORT_HINT, suggest_local);
         let Some(mut leader) = find(Leaders::Any).await? else { return Ok(None) };
         if self.has_document(&mut leader, revision).await.map_err(suggest_local)? {
             return Ok(None);
@@ -56,7 +58,8 @@ impl ControlService {
 
     /// Waits until this node has every revision that was acknowledged before the call.
     pub(super) async fn catch_up(&self) -> Result<(), Status> {
-        let leader = self.confirmed_leader(Leaders::Any, "see `leasehold status`").await?;
+        let leader =
+            self.forwarder.confirmed_leader(Leaders::Any, "see `leasehold status`").await?;
         let Some(mut leader) = leader else { return Ok(()) };
         if self.has_document(&mut leader, None).await? {
             return Ok(());
@@ -66,7 +69,7 @@ impl ControlService {
 
     /// Waits for up to a ttl.
     pub(super) async fn has_revision_soon(&self, revision: Revision) -> bool {
-        self.reaches_state(self.raft.timing().ttl, |state| state.revision >= revision).await
+        reaches_state(&self.raft, self.raft.timing().ttl, |state| state.revision >= revision).await
     }
 
     /// Whether this follower can serve `revision` from its own state. `None` means the current
@@ -87,7 +90,7 @@ impl ControlService {
     pub(crate) async fn read_history(&self, request: HistoryRequest) -> Reply<HistoryResponse> {
         if !request.local
             && let Some(mut leader) =
-                self.confirmed_leader(Leaders::Any, LOCAL_HISTORY_HINT).await?
+                self.forwarder.confirmed_leader(Leaders::Any, LOCAL_HISTORY_HINT).await?
         {
             return reply::read_only(leader.history(request).await);
         }

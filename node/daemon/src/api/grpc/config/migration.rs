@@ -19,17 +19,18 @@ use leasehold_raft::state::{Command, MigrationChange, MigrationPhase, NO_REHEARS
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Response, Status};
 
+use super::ConfigService;
 use crate::api::errors::internal;
 use crate::api::grpc::Reply;
-use crate::api::grpc::control::ControlService;
 use crate::api::grpc::forwarding::upload::json;
-use crate::api::grpc::wait::{COMPLETION_TIMEOUT, POLL_INTERVAL};
+use crate::api::grpc::wait::{COMPLETION_TIMEOUT, POLL_INTERVAL, reaches_state};
+use crate::api::propose::propose_for;
 use crate::director::migration::inspect;
 
 const TAKEN_OVER: &str = "Leasehold has taken over already; to go back, run `systemctl disable --now \
     leasehold` and `leasehold close --all` on every director, and only then start keepalived";
 
-impl ControlService {
+impl ConfigService {
     pub(crate) async fn advance_migration(
         &self,
         request: MigrateRequest,
@@ -66,8 +67,8 @@ impl ControlService {
                 MigrationChange::Cancel(Note { author: author.clone(), message, bytes: 0 })
             }
         };
-        let index = self.propose_for(&author, Command::Migration(change)).await?.index;
-        self.reaches_state(COMPLETION_TIMEOUT, |state| state.applied >= index).await;
+        let index = propose_for(&self.raft, &author, Command::Migration(change)).await?.index;
+        reaches_state(&self.raft, COMPLETION_TIMEOUT, |state| state.applied >= index).await;
         respond(&Report::of(&self.state()))
     }
 

@@ -16,3 +16,42 @@ mod rollback;
 mod settings;
 mod validate;
 pub(crate) mod watch;
+
+use std::sync::Arc;
+
+use leasehold_dataplane::Sources;
+use leasehold_dataplane::pace::Pace;
+use leasehold_node_core::host::tracking::Facts;
+use leasehold_raft::node::RaftNode;
+use leasehold_raft::state::State;
+use tokio::sync::RwLock;
+
+use super::forwarding::Forwarder;
+use crate::api::peers::Peers;
+use crate::api::status::view::View;
+use crate::api::timing::ClusterTiming;
+use file::LocalFile;
+
+/// Reads and changes the configuration, for calls and for the tasks that apply the cluster file.
+#[derive(Clone)]
+pub(crate) struct ConfigService {
+    pub(crate) raft: RaftNode,
+    pub(crate) view: View,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) forwarder: Forwarder,
+    pub(crate) timing: ClusterTiming,
+    /// This host's cluster file, which need not exist.
+    pub(crate) file: Option<Arc<LocalFile>>,
+    /// The lock that each configuration change takes; see `commit.rs`.
+    pub(crate) writers: Arc<RwLock<()>>,
+    /// For a preflight: the results of the running checks, and the source addresses for new checks.
+    pub(crate) tracked: tokio::sync::watch::Receiver<Facts>,
+    pub(crate) sources: Sources,
+    pub(crate) pace: Pace,
+}
+
+impl ConfigService {
+    fn state(&self) -> Arc<State> {
+        self.raft.state().borrow().clone()
+    }
+}

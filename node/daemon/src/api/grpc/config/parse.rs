@@ -8,22 +8,25 @@ use leasehold_node_config::{cluster_file, document};
 use leasehold_proto::control::ApplyRequest;
 use tonic::Status;
 
+use super::ConfigService;
 use super::apply::ClusterChange;
 use crate::api::errors::invalid;
-use crate::api::grpc::control::ControlService;
 use crate::member::cluster_file::ClusterFile;
 
 /// The name of the request's text in error messages.
 const SOURCE: &str = "toml";
 
-impl ControlService {
+impl ConfigService {
     pub(crate) async fn parse_change(
         &self,
         request: ApplyRequest,
     ) -> Result<ClusterChange, Status> {
         let (config, file) = match toml_of(&request)? {
             Some(toml) => parse_toml(toml, request.allow_empty)?,
-            None => (self.unpack_config(&request).await?, parse_section(&request.cluster_section)?),
+            None => (
+                self.forwarder.unpack_config(&request).await?,
+                parse_section(&request.cluster_section)?,
+            ),
         };
         if config.is_none() && file.is_none() {
             return Err(Status::invalid_argument("the request has no configuration; send toml"));

@@ -15,11 +15,11 @@ use leasehold_raft::state::{Command, Entry, Lease, Outcome, State};
 use tokio::time::Instant;
 use tonic::Status;
 
+use super::ConfigService;
 use super::apply::{Attempt, retry};
 use super::commit::Proposal;
 use crate::api::errors::{conflict, internal};
-use crate::api::grpc::control::ControlService;
-use crate::api::grpc::wait::POLL_INTERVAL;
+use crate::api::grpc::wait::{POLL_INTERVAL, wait_for_reports};
 
 /// A refusal travels in a header, so the number and length of its lines are limited.
 const REFUSAL_LINES: usize = 3;
@@ -28,7 +28,7 @@ const REFUSAL_LINE_BYTES: usize = 1000;
 const EFFECTS_UNKNOWN: &str = "warning: the leader has changed, so the VIPs that moved or went down \
                                are not named; see `leasehold status`";
 
-impl ControlService {
+impl ConfigService {
     /// Predicts what [`commit`](Self::commit) would do, from the leader's state and reports.
     pub(super) async fn plan(&self, proposal: Proposal) -> Attempt {
         self.dry_run(proposal.config, proposal.if_revision, proposal.preflight).await
@@ -50,7 +50,7 @@ impl ControlService {
 
     async fn dry_run(&self, config: Config, if_revision: Option<Revision>, tries: bool) -> Attempt {
         let Some(term) = self.raft.leadership().borrow().own_term() else { return Ok(None) };
-        self.wait_for_reports().await;
+        wait_for_reports(&self.view).await;
         let (warnings, before) = (self.warnings(&config), self.state());
         let (before, (after, changed)) = off_runtime(move || {
             apply_to_copy(&before, config, if_revision).map(|applied| (before, applied))
@@ -113,7 +113,7 @@ impl ControlService {
         {
             return Ok(Some(answer));
         }
-        self.wait_for_reports().await;
+        wait_for_reports(&self.view).await;
         if plan::changes_tracking(&before.config, &config) {
             self.wait_for_tracking(Revision(answer.revision)).await;
         }

@@ -16,9 +16,10 @@ use leasehold_raft::state::{State, WITNESS_REFUSAL};
 use tokio::time::timeout;
 use tonic::{Code, Request, Response, Status};
 
+use super::ConfigService;
 use crate::api::grpc::Reply;
-use crate::api::grpc::control::ControlService;
 use crate::api::grpc::forwarding::upload::{json, rebuild};
+use crate::api::grpc::wait::reaches_state;
 use crate::director::preflight::{self, Current};
 
 /// Larger changes are sent as a chunked upload.
@@ -36,7 +37,7 @@ enum Excused {
     Older,
 }
 
-impl ControlService {
+impl ConfigService {
     /// Fails if this node or the caller of a change is a witness. The role check does not stop a
     /// witness whose certificate is from an earlier version.
     pub(crate) fn allow_preflight<T>(&self, request: &Request<T>) -> Result<(), Status> {
@@ -128,7 +129,7 @@ impl ControlService {
         }
         let changes: Vec<Change> = serde_json::from_slice(&changes)
             .map_err(|error| Status::invalid_argument(format!("cannot parse it: {error}")))?;
-        self.reaches_state(CAUGHT_UP_WITHIN, |state| state.revision.0 >= base).await;
+        reaches_state(&self.raft, CAUGHT_UP_WITHIN, |state| state.revision.0 >= base).await;
         let config = rebuild(&self.state(), Revision(base), &changes)
             .ok_or_else(|| Status::not_found(format!("it lacks revision {base}")))?;
         let found = self.try_here(&config).await;

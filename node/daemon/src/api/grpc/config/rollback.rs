@@ -8,18 +8,17 @@ use tonic::Status;
 use super::apply::Attempt;
 use super::commit::Proposal;
 use super::history::LOCAL_HISTORY_HINT;
-use super::validate;
+use super::{ConfigService, validate};
 use crate::api::errors::check_proposal;
-use crate::api::grpc::control::ControlService;
 use crate::api::grpc::forwarding::leader::Leaders;
 use crate::api::grpc::forwarding::reply;
 
-impl ControlService {
+impl ConfigService {
     pub(crate) async fn try_rollback(&self, mut request: RollbackRequest) -> Attempt {
         validate::message(&request.message)?;
         // Forward to the leader: this node may not have received the revision yet.
         if let Some(mut leader) =
-            self.confirmed_leader(Leaders::OnlyDirectors, LOCAL_HISTORY_HINT).await?
+            self.forwarder.confirmed_leader(Leaders::OnlyDirectors, LOCAL_HISTORY_HINT).await?
         {
             let dry_run = request.dry_run;
             return Ok(Some(

@@ -6,11 +6,11 @@ use leasehold_node_core::changes::cluster_file::{Settings, TimingSetting};
 use leasehold_raft::state::Command;
 use tonic::Status;
 
+use super::ConfigService;
 use super::listed_members::member_mismatch;
-use crate::api::grpc::control::ControlService;
 use crate::member::cluster_file::ClusterFile;
 
-impl ControlService {
+impl ConfigService {
     pub(super) fn settings(&self) -> Settings {
         Settings::of(&self.state(), self.raft.timing())
     }
@@ -30,7 +30,7 @@ impl ControlService {
         if let Some(setting) = timing {
             let asked =
                 setting.timing().map_err(|why| Status::invalid_argument(why.to_string()))?;
-            commands.push(self.check_timing(asked).await?.command);
+            commands.push(self.timing.check(asked).await?.command);
         }
         let state = self.state();
         Ok(commands.into_iter().map(|command| state.with_author(author, command)).collect())

@@ -6,10 +6,11 @@ use leasehold_node_core::changes::migration;
 use leasehold_raft::state::{MESSAGE_MAX, State};
 use tonic::Status;
 
+use super::ConfigService;
 use super::checks::{addresses, backends, firewalld, interfaces, own_real_servers};
 use crate::api::errors::refuse_if;
-use crate::api::grpc::control::ControlService;
 use crate::api::grpc::maintenance::overrides;
+use crate::api::grpc::wait::wait_for_reports;
 
 /// The checks that any node can make, before it forwards an `Apply` to the leader.
 pub(super) fn locally(config: &Config, state: &State, allow_empty: bool) -> Result<(), Status> {
@@ -55,7 +56,7 @@ pub(super) fn message(message: &str) -> Result<(), Status> {
     }
 }
 
-impl ControlService {
+impl ConfigService {
     /// Returns why this cluster cannot serve an otherwise valid configuration, or `None` if it can.
     pub(super) async fn validate_in_cluster(&self, config: &Config) -> Option<String> {
         let state = self.state();
@@ -67,7 +68,7 @@ impl ControlService {
     async fn validate_by_reports(&self, config: &Config) -> Option<String> {
         let needs_ipvs = backends::needs_ipvs(config);
         if needs_ipvs || config.instances.values().any(|instance| instance.shared) {
-            self.wait_for_reports().await;
+            wait_for_reports(&self.view).await;
         }
         let (state, reports) = (self.state(), self.view.governor.reports());
         let report = |node| reports.get(node).map(|report| &report.eligibility);

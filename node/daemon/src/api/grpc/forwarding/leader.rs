@@ -8,8 +8,8 @@ use leasehold_raft::node::NotLeader;
 use tokio::time::Instant;
 use tonic::Status;
 
+use super::Forwarder;
 use crate::api::errors::no_leader;
-use crate::api::grpc::control::ControlService;
 use crate::api::grpc::wait::POLL_INTERVAL;
 
 /// How long a call waits for a leader: enough for an election, if there is a quorum.
@@ -25,7 +25,7 @@ pub(crate) enum Leaders {
     OnlyDirectors,
 }
 
-impl ControlService {
+impl Forwarder {
     /// [Finds](Self::find_leader) the leader for a change.
     pub(crate) async fn leader(&self) -> FoundLeader {
         self.find_leader(Leaders::OnlyDirectors).await

@@ -9,10 +9,9 @@ use leasehold_raft::state::{State, is_small};
 use serde::{Deserialize, Serialize};
 use tonic::{Code, Status};
 
-use super::reply;
+use super::{Forwarder, reply};
 use crate::api::errors::{no_leader, not_made};
 use crate::api::grpc::config::apply::Attempt;
-use crate::api::grpc::control::ControlService;
 
 #[derive(Serialize, Deserialize)]
 struct Upload {
@@ -21,7 +20,7 @@ struct Upload {
     changes: Vec<Change>,
 }
 
-impl ControlService {
+impl Forwarder {
     pub(crate) async fn forward_apply(
         &self,
         mut leader: ControlClient<Transport>,
@@ -29,7 +28,7 @@ impl ControlService {
         config: Option<&Config>,
     ) -> Attempt {
         let mut answer =
-            leader.apply(self.pack_config(request, config, &self.state()).await?).await;
+            leader.apply(self.pack_config(request, config, &self.view.state()).await?).await;
         if answer.as_ref().is_err_and(|status| status.code() == Code::NotFound) {
             answer =
                 leader.apply(self.pack_config(request, config, &State::default()).await?).await;
@@ -81,7 +80,7 @@ impl ControlService {
         };
         let json = self.raft.collect(upload_id).await?;
         let Upload { base, changes } = serde_json::from_slice(&json).map_err(invalid)?;
-        rebuild(&self.state(), base, &changes).map(Some).ok_or_else(|| {
+        rebuild(&self.view.state(), base, &changes).map(Some).ok_or_else(|| {
             Status::not_found(format!("revision {base} is not in the leader's history"))
         })
     }

@@ -6,7 +6,7 @@ use leasehold_raft::state::State;
 use tonic::Status;
 
 use crate::api::grpc::control::ControlService;
-use crate::api::grpc::wait::{COMPLETION_TIMEOUT, POLL_INTERVAL};
+use crate::api::grpc::wait::{COMPLETION_TIMEOUT, POLL_INTERVAL, wait_for_state};
 
 impl ControlService {
     /// Fails if the provider takes too long, or if one of the groups moves on meanwhile.
@@ -18,10 +18,11 @@ impl ControlService {
             }
             let holder_in = |state: &State| state.leases.get(&group)?.holder;
             let holder =
-                self.wait_for_state(holder_in, || format!("no director holds {name}")).await?;
+                wait_for_state(&self.raft, holder_in, || format!("no director holds {name}"))
+                    .await?;
             loop {
                 let findings =
-                    self.fetch_failover_preview().await.and_then(|preview| preview.findings);
+                    self.view.fetch_failover_preview().await.and_then(|preview| preview.findings);
                 if holder_in(&self.state()) != Some(holder) {
                     return Err(Status::aborted(format!(
                         "{name} moved on before its addresses were attached; see `leasehold status`"

@@ -10,16 +10,17 @@ use tonic::Status;
 use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done_if};
 use crate::api::grpc::forwarding::reply;
+use crate::api::propose::propose_for;
 
 impl ControlService {
     pub(crate) async fn set_override(&self, request: OverrideRealServerRequest) -> Reply<Done> {
         // Forward to the leader: this node's copy of the configuration may be stale.
-        if let Some(mut leader) = self.leader().await? {
+        if let Some(mut leader) = self.forwarder.leader().await? {
             return reply::change(leader.override_real_server(request).await, "status");
         }
         let (command, message) = to_command(&request, &self.state())?;
         let before = self.state().overrides.clone();
-        self.propose_for(&request.author, command).await?;
+        propose_for(&self.raft, &request.author, command).await?;
         Ok(done_if(self.state().overrides != before, message))
     }
 }

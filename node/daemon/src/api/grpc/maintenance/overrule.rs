@@ -6,6 +6,7 @@ use tonic::Status;
 
 use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done_if};
+use crate::api::propose::propose_for;
 
 impl ControlService {
     pub(crate) async fn overrule_fork(&self, fork: &str, author: &str) -> Reply<Done> {
@@ -16,7 +17,7 @@ impl ControlService {
         };
         let is_new = !verdict.is_won();
         if is_new {
-            self.propose_for(author, Command::Overrule { fork }).await?;
+            propose_for(&self.raft, author, Command::Overrule { fork }).await?;
         }
         let losses = forks.verdicts.iter().filter(|other| match other.kind {
             VerdictKind::Lost => true,

@@ -7,6 +7,8 @@ use super::silence::check_period;
 use crate::api::errors::check_supported;
 use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done_if};
+use crate::api::grpc::wait::wait_for_state;
+use crate::api::propose::propose_for;
 use crate::support::utc::utc;
 
 impl ControlService {
@@ -19,11 +21,11 @@ impl ControlService {
         });
         let before = self.state();
         check_supported(&before, &command)?;
-        let index = self.propose_for(author, command).await?.index;
+        let index = propose_for(&self.raft, author, command).await?.index;
         // The operator's next step stops a service here, so this director must know of the pause.
         let applied = |state: &State| (state.applied >= index).then(|| describe(state));
         let lags = || "the change is committed, but this member has not applied it".to_owned();
-        let message = self.wait_for_state(applied, lags).await?;
+        let message = wait_for_state(&self.raft, applied, lags).await?;
         Ok(done_if(seconds > 0 || before.pause.is_some(), message))
     }
 }

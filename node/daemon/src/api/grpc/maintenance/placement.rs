@@ -12,6 +12,8 @@ use crate::api::errors::{check_proposal, check_supported, find_node, no_instance
 use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done_if};
 use crate::api::grpc::forwarding::reply;
+use crate::api::grpc::wait::{wait_for_reports, wait_for_state};
+use crate::api::propose::propose_for;
 
 /// How often a move sets its pin, which a grant may [overtake](PinOutcome::Overtaken).
 const PINS_MAX: usize = 3;
@@ -24,17 +26,17 @@ impl ControlService {
         let MoveRequest { instance, to, author, .. } = &request;
         let message = format!("{instance} is on {to}");
         for _ in 0..PINS_MAX {
-            if let Some(leader) = self.leader().await? {
+            if let Some(leader) = self.forwarder.leader().await? {
                 return self.forward_move(leader, request, &message).await;
             }
             let state = self.state();
             let (group, node) = (movable(&state, instance)?, find_node(&state, to)?);
-            self.wait_for_reports().await;
+            wait_for_reports(&self.view).await;
             let can_hold = |_| self.view.can_hold(instance, node);
             if let Some(leader) = self.check_as_leader(can_hold).await? {
                 return self.forward_move(leader, request, &message).await;
             }
-            let index = self.propose_for(author, Command::Pin { group, node }).await?.index;
+            let index = propose_for(&self.raft, author, Command::Pin { group, node }).await?.index;
             match self.wait_for_pin(Pin { group, node, index }, &request).await? {
                 PinOutcome::Arrived => {
                     self.wait_for_attachments(&[group]).await?;
@@ -73,7 +75,7 @@ impl ControlService {
                  cancel, run `leasehold unpin {instance}` or `leasehold drain {to}`"
             )
         };
-        self.wait_for_state(|state| pin.outcome(state), pending).await
+        wait_for_state(&self.raft, |state| pin.outcome(state), pending).await
     }
 
     async fn unpin(&self, request: MoveRequest) -> Reply<Done> {
@@ -85,7 +87,7 @@ impl ControlService {
         let group = movable(&state, &instance)?;
         let command = Command::Unpin { group };
         check_supported(&state, &command)?;
-        self.propose_for(&author, command).await?;
+        propose_for(&self.raft, &author, command).await?;
         self.wait_for_vote(&format!("{instance} is unpinned")).await?;
         let message = format!("{instance} is unpinned; priorities decide which director holds it");
         Ok(done_if(state.pins.contains_key(&group), message))
@@ -96,7 +98,7 @@ impl ControlService {
         let state = self.state();
         let node = find_node(&state, &name)?;
         let changed = state.members[&node].drained != drain;
-        let propose = || self.propose_for(author, Command::Drain { node, drained: drain });
+        let propose = || propose_for(&self.raft, author, Command::Drain { node, drained: drain });
         let entry = match propose().await {
             // The connection may predate a restart of the leader. Repeating the command is harmless.
             Err(unknown) if unknown.code() == tonic::Code::DeadlineExceeded => propose().await?,
@@ -115,12 +117,13 @@ impl ControlService {
         let why = || {
             format!("{name} is drained, but still holds instances that no other director can take")
         };
-        self.wait_for_state(empty, why).await?;
+        wait_for_state(&self.raft, empty, why).await?;
         self.wait_for_attachments(&drained_groups(&state, node)).await.map_err(|error| {
             Status::new(error.code(), format!("{name} is drained, but {}", error.message()))
         })?;
         self.wait_for_vote(&format!("{name} is drained")).await?;
-        let findings = self.fetch_failover_preview().await.and_then(|preview| preview.findings);
+        let findings =
+            self.view.fetch_failover_preview().await.and_then(|preview| preview.findings);
         let is_needed = findings.is_some_and(|found| found.needed_voters.contains(&name));
         let warning = match is_needed {
             true if state.dynamic_quorum => {

@@ -8,6 +8,7 @@ use tonic::Status;
 use crate::api::errors::check_supported;
 use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done_if};
+use crate::api::propose::propose_for;
 use crate::support::utc::utc;
 
 /// A silence or a pause lasts at most a week, so that it ends even if it is forgotten.
@@ -22,7 +23,7 @@ impl ControlService {
         let command = Command::Silence((seconds > 0).then_some(silence));
         check_supported(&self.state(), &command)?;
         let changed = seconds > 0 || self.state().silence_at(unix_ms()).is_some();
-        self.propose_for(author, command).await?;
+        propose_for(&self.raft, author, command).await?;
         Ok(done_if(
             changed,
             match seconds {

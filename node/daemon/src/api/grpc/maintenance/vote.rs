@@ -1,20 +1,14 @@
 //! Waits for a single vote, as in a pair, to follow the VIPs.
 
-use leasehold_node_core::quorum::votes::{share_a_vote, wanted_voters};
+use leasehold_node_core::quorum::votes::share_a_vote;
 use leasehold_node_lease::membership::settle_time;
-use leasehold_raft::state::State;
 use tonic::Status;
 
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::wait::{COMPLETION_TIMEOUT, POLL_INTERVAL};
+use crate::api::status::failover_preview::has_few_voters;
 
 impl ControlService {
-    /// Whether a single vote or a spare has yet to move. Only a voter knows which members have failed.
-    pub(crate) fn is_vote_moving(&self, state: &State) -> bool {
-        let failed = self.raft.liveness().borrow().failed_members();
-        has_few_voters(state) && state.voters != [wanted_voters(state, &failed)]
-    }
-
     /// With a single vote, waits until the instances and the vote are in their places. The voter
     /// then serves alone, since it has itself committed the change that took the other's vote.
     /// `done` says what the command has achieved so far.
@@ -37,19 +31,11 @@ impl ControlService {
     async fn has_vote_arrived(&self) -> bool {
         // This member's own state counts too, because an older leader reports no moves.
         let (state, limit) = (self.state(), self.raft.reply_limit());
-        !(share_a_vote(&state) && self.is_vote_moving(&state))
+        !(share_a_vote(&state) && self.view.is_vote_moving(&state))
             && self
+                .view
                 .fetch_failover_preview_within(limit)
                 .await
                 .is_some_and(|preview| !preview.moving)
     }
-}
-
-/// Whether one member has the only vote, or two vote: while it moves, or beside a spare.
-fn has_few_voters(state: &State) -> bool {
-    state.dynamic_quorum
-        && state
-            .voters
-            .last()
-            .is_some_and(|voters| voters.iter().filter(|voter| !voter.is_spare()).count() <= 2)
 }

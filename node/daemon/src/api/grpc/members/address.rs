@@ -13,6 +13,7 @@ use crate::api::grpc::Reply;
 use crate::api::grpc::config::checks::addresses;
 use crate::api::grpc::control::{ControlService, done_if};
 use crate::api::grpc::forwarding::reply;
+use crate::api::grpc::wait::reaches_state;
 
 /// How long to wait for the log to record the new address.
 const RECORDED_WITHIN: Duration = Duration::from_secs(10);
@@ -47,7 +48,7 @@ impl ControlService {
             listening.map_err(|error| Status::failed_precondition(format!("{name}: {error:#}")))?;
             return Ok(done_if(changed, self.wait_until_recorded(node, name, address).await));
         }
-        if let Some(mut leader) = self.leader().await? {
+        if let Some(mut leader) = self.forwarder.leader().await? {
             return reply::change(leader.change_member(request).await, "status")
                 .map_err(older_leader);
         }
@@ -77,7 +78,7 @@ impl ControlService {
     async fn wait_until_recorded(&self, node: NodeId, name: &str, address: &str) -> String {
         let is_recorded =
             |state: &State| state.members.get(&node).is_some_and(|own| own.address == address);
-        if self.reaches_state(RECORDED_WITHIN, is_recorded).await {
+        if reaches_state(&self.raft, RECORDED_WITHIN, is_recorded).await {
             return format!("{name} now has the address {address}");
         }
         self.view.lost_address().unwrap_or_else(|| {

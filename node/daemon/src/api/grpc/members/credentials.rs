@@ -13,7 +13,8 @@ use tonic::{Response, Status};
 use crate::api::errors::{check_proposal, check_supported};
 use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done, done_if};
-use crate::api::grpc::wait::COMPLETION_TIMEOUT;
+use crate::api::grpc::wait::{COMPLETION_TIMEOUT, reaches_state};
+use crate::api::propose::propose_for;
 
 /// The longest lifetime of a join token: a week.
 const TOKEN_SECONDS_MAX: u64 = 604_800;
@@ -134,8 +135,8 @@ impl ControlService {
         let command = Command::Credentials(change);
         // An earlier version's leader could not even parse the command.
         check_supported(&self.state(), &command)?;
-        let index = self.propose_for(author, command).await?.index;
-        self.reaches_state(COMPLETION_TIMEOUT, |state| state.applied >= index).await;
+        let index = propose_for(&self.raft, author, command).await?.index;
+        reaches_state(&self.raft, COMPLETION_TIMEOUT, |state| state.applied >= index).await;
         Ok(())
     }
 }

@@ -17,7 +17,8 @@ use crate::api::errors::{find_node, refuse_if};
 use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done, done_if};
 use crate::api::grpc::forwarding::reply;
-use crate::api::grpc::wait::{COMPLETION_TIMEOUT, POLL_INTERVAL};
+use crate::api::grpc::wait::{COMPLETION_TIMEOUT, POLL_INTERVAL, reaches_state};
+use crate::api::propose::propose_for;
 
 /// How long a member that is being removed may take to hand over its leases.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -54,7 +55,7 @@ impl ControlService {
     }
 
     async fn change_at_leader(&self, request: ChangeMemberRequest) -> Reply<Done> {
-        if let Some(mut leader) = self.leader().await? {
+        if let Some(mut leader) = self.forwarder.leader().await? {
             return reply::change(leader.change_member(request).await, "status");
         }
         let change = request.change();
@@ -78,7 +79,7 @@ impl ControlService {
         }
         match change {
             Change::Promote => {
-                self.propose_for(author, Command::Vote { node, votes: true }).await?;
+                propose_for(&self.raft, author, Command::Vote { node, votes: true }).await?;
                 if share_a_vote(&self.state()) {
                     let message =
                         format!("{name} may vote; while fewer than three run, one has the vote");
@@ -93,7 +94,7 @@ impl ControlService {
                     self.demote(node, author).await?;
                 }
                 self.hand_over_leadership(&name).await?;
-                let mut leader = self.leader().await?.ok_or_else(|| {
+                let mut leader = self.forwarder.leader().await?.ok_or_else(|| {
                     Status::aborted(format!("{name} was elected leader again; try again"))
                 })?;
                 let done = reply::change(leader.change_member(request).await, "status")?;
@@ -119,7 +120,7 @@ impl ControlService {
         let removal = async {
             // Another director may have lost its vote during the drain.
             check_director_remains(&self.state(), node, name)?;
-            self.propose_for(author, Command::Remove { node }).await
+            propose_for(&self.raft, author, Command::Remove { node }).await
         };
         removal.await.map_err(|status| {
             let why = status.message();
@@ -135,7 +136,7 @@ impl ControlService {
 
     /// Takes the vote of `node`, and waits until it has left the voters. A spare leaves with it.
     async fn demote(&self, node: NodeId, author: &str) -> Result<(), Status> {
-        self.propose_for(author, Command::Vote { node, votes: false }).await?;
+        propose_for(&self.raft, author, Command::Vote { node, votes: false }).await?;
         self.wait_for_voter_set(node, false).await
     }
 
@@ -183,9 +184,9 @@ impl ControlService {
         if empty(&self.state()) {
             return Ok(false);
         }
-        self.propose_for(author, Command::Drain { node, drained: true }).await?;
+        propose_for(&self.raft, author, Command::Drain { node, drained: true }).await?;
         // Ignore a timeout: no other director can take the leases that remain.
-        self.reaches_state(DRAIN_TIMEOUT, empty).await;
+        reaches_state(&self.raft, DRAIN_TIMEOUT, empty).await;
         Ok(true)
     }
 

@@ -1,7 +1,6 @@
 //! Serves the gRPC services on the node's TLS port and on its Unix socket.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Context;
 use leasehold_model::NodeId;
@@ -28,12 +27,7 @@ use super::rights::RoleCheck;
 use super::{revoked, standard_services};
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::members::admission::AdmissionService;
-
-/// The size limit of a message. A configuration with 16384 VIPs fits easily.
-pub const MESSAGE_LIMIT: usize = 32 * 1024 * 1024;
-
-/// The timeout of a call: enough to replicate the largest configuration over a slow link.
-pub const LONGEST_CALL: Duration = Duration::from_secs(600);
+use crate::api::limits::MESSAGE_LIMIT;
 
 /// The size limit of a join request, which has only a token, a name, an address and a CSR.
 pub(crate) const JOIN_LIMIT: usize = 16 * 1024;

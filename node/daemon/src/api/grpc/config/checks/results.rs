@@ -7,7 +7,7 @@ use leasehold_node_core::placement::timers::CHECKED_WITHIN;
 use leasehold_node_core::placement::vips_in_use;
 use tokio::time::Instant;
 
-use crate::api::grpc::control::ControlService;
+use crate::api::grpc::config::ConfigService;
 use crate::api::grpc::wait::POLL_INTERVAL;
 
 /// The maximum number of warnings about virtual servers.
@@ -33,7 +33,7 @@ impl Awaited {
     }
 }
 
-impl ControlService {
+impl ConfigService {
     pub(crate) async fn warn_of_results(
         &self,
         revision: Revision,

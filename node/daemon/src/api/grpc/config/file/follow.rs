@@ -15,9 +15,9 @@ use tonic::Status;
 
 use super::reload::EITHER_WAY;
 use super::{LocalFile, Reading};
+use crate::api::grpc::config::ConfigService;
 use crate::api::grpc::config::apply::ClusterChange;
 use crate::api::grpc::config::listed_members::{member_mismatch, not_joined};
-use crate::api::grpc::control::ControlService;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -29,30 +29,30 @@ const SHORTEST_INTERVAL: Duration = Duration::from_millis(250);
 const MEMBERS_JOIN_WITHIN: Duration = Duration::from_secs(10);
 
 pub(crate) async fn run(
-    control: ControlService,
+    service: ConfigService,
     local: Arc<LocalFile>,
     report: ReportSender,
 ) -> Option<()> {
     let apply_by = Instant::now() + MEMBERS_JOIN_WITHIN;
     let version =
         |state: &State| (state.revision, state.retimed, state.auto_quorum, state.dynamic_quorum);
-    let mut states = control.raft.state();
-    if control.view.is_director && local.path.exists() && control.state().revision == Revision(0) {
+    let mut states = service.raft.state();
+    if service.view.is_director && local.path.exists() && service.state().revision == Revision(0) {
         // `wait` must not return before the first configuration.
         let why = "the cluster file is not applied yet";
         report.send(Fact::ClusterFile(Some(Problem::new(why, "wait for this member to start"))));
     }
-    states.wait_for(|state| control.has_started(state)).await.ok()?;
+    states.wait_for(|state| service.has_started(state)).await.ok()?;
     loop {
-        let seen = version(&control.state());
-        let (fault, difference) = match local.read(&control.raft).await {
+        let seen = version(&service.state());
+        let (fault, difference) = match local.read(&service.raft).await {
             Ok(None) => (None, None),
-            Ok(Some(reading)) if !control.view.is_director => (None, witness_difference(&reading)),
+            Ok(Some(reading)) if !service.view.is_director => (None, witness_difference(&reading)),
             Ok(Some(reading)) => (
-                control.complete_cluster(&reading, apply_by).await.err(),
+                service.complete_cluster(&reading, apply_by).await.err(),
                 difference(&local.path, &reading).max(arbiter_difference(&local, &reading)),
             ),
-            Err(error) => (Some(error).filter(|_| control.view.is_director), None),
+            Err(error) => (Some(error).filter(|_| service.view.is_director), None),
         };
         let is_pending = fault.is_some();
         let quote = |error| Problem::new(format!("{error:#}"), "correct that on this member");
@@ -72,7 +72,7 @@ pub(crate) async fn run(
     }
 }
 
-impl ControlService {
+impl ConfigService {
     /// Applies the file if the cluster is new. The error says where the cluster falls short of the file.
     async fn complete_cluster(&self, reading: &Reading, apply_by: Instant) -> anyhow::Result<()> {
         let (Reading { file, state, compared }, owned) = (reading, reading.file.clone());

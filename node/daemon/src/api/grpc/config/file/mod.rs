@@ -16,7 +16,7 @@ use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::State;
 use tokio::sync::{Notify, watch};
 
-use crate::api::grpc::control::ControlService;
+use crate::api::grpc::config::ConfigService;
 use crate::member::cluster_file::{self, ClusterFile};
 
 pub(crate) struct LocalFile {
@@ -98,7 +98,7 @@ impl LocalFile {
     }
 }
 
-impl ControlService {
+impl ConfigService {
     /// Records a match at once, since the operator's next edit may come before the next poll.
     pub(crate) async fn compare_file(&self, after: Revision) -> CompareClusterFileResponse {
         let Some(local) = &self.file else { return CompareClusterFileResponse::default() };

@@ -11,9 +11,9 @@ use tonic::{Code, Status};
 
 use super::{LocalFile, Reading};
 use crate::api::errors::invalid;
+use crate::api::grpc::config::ConfigService;
 use crate::api::grpc::config::apply::ClusterChange;
 use crate::api::grpc::config::validate;
-use crate::api::grpc::control::ControlService;
 use crate::member::cluster_file::ClusterFile;
 
 pub(super) const EITHER_WAY: &str = "see `leasehold diff`, and run `leasehold apply --keep-serving` \
@@ -32,16 +32,16 @@ const PUBLIC_SETTINGS: [&str; 6] = [
     "weight",
 ];
 
-pub(crate) async fn on_sighup(control: ControlService) -> std::io::Result<()> {
+pub(crate) async fn on_sighup(service: ConfigService) -> std::io::Result<()> {
     let mut hangups = signal(SignalKind::hangup())?;
     while hangups.recv().await.is_some() {
         // The result is in the log.
-        drop(control.reload_file("SIGHUP", false).await);
+        drop(service.reload_file("SIGHUP", false).await);
     }
     Ok(())
 }
 
-impl ControlService {
+impl ConfigService {
     /// If nothing changes, the response's summary says why.
     pub(crate) async fn reload_file(
         &self,

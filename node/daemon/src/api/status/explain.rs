@@ -1,0 +1,58 @@
+//! The leader's answers on one instance: why it is where it is, and whether it may move.
+
+use leasehold_model::{GroupId, NodeId};
+use leasehold_node_core::lease::leader::PlacementInput;
+use leasehold_node_core::observability::real_servers;
+use leasehold_node_core::placement;
+use leasehold_raft::state::State;
+use tonic::Status;
+
+use super::view::View;
+use crate::api::errors::{no_instance, refuse_if};
+
+impl View {
+    pub(crate) async fn explain(&self, instance: &str) -> Result<(String, String), Status> {
+        let state = self.state();
+        let Some(group) = state.group_named(instance) else {
+            return Err(no_instance(&state, instance));
+        };
+        let explanation = self.governor.explain(group).await;
+        let explanation =
+            explanation.ok_or_else(|| Status::unavailable("this node is no longer the leader"))?;
+        let disagreements = self.disagreements(&state, group);
+        let encoded = serde_json::to_value(&explanation).and_then(|mut json| {
+            json["disagreements"] = serde_json::to_value(&disagreements)?;
+            serde_json::to_string(&json)
+        });
+        let json = encoded
+            .map_err(|error| Status::internal(format!("encoding the explanation: {error}")))?;
+        Ok((json, explanation.to_string() + &real_servers::text(&disagreements)))
+    }
+
+    /// The real servers of this group that some directors report as up and others as down.
+    fn disagreements(&self, state: &State, group: GroupId) -> Vec<real_servers::Disagreement> {
+        let lease = state.leases.get(&group).filter(|_| state.owner(group).is_none());
+        let holder = lease.and_then(|lease| lease.holder);
+        let holder =
+            holder.and_then(|id| state.members.get(&id)).map(|member| member.name.as_str());
+        let names: Vec<_> = state.all_groups().filter(|(_, id)| **id == group).collect();
+        let served = |instance: &str| names.iter().any(|(name, _)| *name == instance);
+        real_servers::disagreements(&state.config, &self.health_reports(state), holder, served)
+    }
+
+    /// Fails if `node` is not eligible for `instance`, so that a move there could not succeed.
+    pub(crate) fn can_hold(&self, instance: &str, node: NodeId) -> Result<(), Status> {
+        let state = self.state();
+        let reports = self.governor.reports();
+        let situation = PlacementInput::new(&state, &reports, |_, _| false);
+        let (directors, slots) = (situation.directors(), situation.slots());
+        let director = directors.iter().position(|director| director.node == node);
+        let slot = slots.iter().find(|slot| Some(slot.group) == state.group_named(instance));
+        let (Some(director), Some(slot)) = (director, slot) else {
+            return Err(no_instance(&state, instance));
+        };
+        let candidacies = placement::Comparison::of(&directors, &slots).candidacies(slot);
+        let bar = candidacies[director].bars().next().map(placement::describe_bar);
+        refuse_if(bar.map(|bar| format!("{}: {bar}", directors[director].name)))
+    }
+}
