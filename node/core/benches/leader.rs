@@ -17,7 +17,7 @@ use std::time::Instant;
 
 use leasehold_model::GroupId;
 use leasehold_node_core::lease::leader::{
-    Contact, Leader, LeaderCommand, Leases, MemberReport, Reply, Settled,
+    Contact, Leader, LeaderCommand, Leases, Reply, ReportMessage, Settled,
 };
 use leasehold_raft_core::state::Command;
 use site::{DS1, DS2, Site};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use leasehold_model::{BootNanos, Cause, Eligibility, GroupId, NodeId};
-use leasehold_node_core::lease::leader::{Leases, MemberReport};
+use leasehold_model::{BootNanos, Cause, GroupId, MemberReport, NodeId};
+use leasehold_node_core::lease::leader::{Leases, ReportMessage};
 use leasehold_node_core::lease::member::{KernelCommand, Member, MemberCommand};
 use leasehold_node_core::lease::renewals::Liveness;
 use leasehold_raft::clock::boot_now;
@@ -49,7 +49,7 @@ pub struct Inputs<D> {
     pub state: watch::Receiver<Arc<State>>,
     pub leadership: watch::Receiver<Leadership>,
     pub won_spare: watch::Receiver<Option<NodeId>>,
-    pub eligibility: watch::Receiver<Eligibility>,
+    pub own_report: watch::Receiver<MemberReport>,
     pub orders: mpsc::Receiver<Order>,
     /// The serial of the last completed [`KernelCommand::Bind`]. The channel is closed on a
     /// witness.
@@ -74,7 +74,7 @@ pub async fn run(
     if inputs.won_spare.borrow().is_some() {
         inputs.won_spare.mark_changed();
     }
-    inputs.eligibility.mark_changed();
+    inputs.own_report.mark_changed();
     let urgent_to_leader = inputs.to_leader.on_this_runtime();
     Holding {
         member,
@@ -128,9 +128,9 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
                     changed.ok()?;
                     self.member.report_now(boot_now());
                 }
-                changed = self.inputs.eligibility.changed() => {
+                changed = self.inputs.own_report.changed() => {
                     changed.ok()?;
-                    let report = self.inputs.eligibility.borrow_and_update().clone();
+                    let report = self.inputs.own_report.borrow_and_update().clone();
                     self.member.handle_report(report, boot_now());
                 }
                 // Take all queued orders: a link that goes down affects thousands of groups at
@@ -223,8 +223,8 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
                     self.inputs.to_voters.renew(&renewal, &voters);
                 }
                 MemberCommand::Report { sent, leases, programmed } => {
-                    let eligibility = Box::new(self.inputs.eligibility.borrow().clone());
-                    let report = MemberReport { sent, leases, programmed, eligibility };
+                    let content = Box::new(self.inputs.own_report.borrow().clone());
+                    let report = ReportMessage { sent, leases, programmed, content };
                     let answer = to_leader.clone().report(report);
                     self.reports.spawn_on(async move { (sent, answer.await) }, &to_leader.runtime);
                 }

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use leasehold_model::Eligibility;
+use leasehold_model::MemberReport;
 use leasehold_node_core::lease::report::{Fact, ReportWriter, Update};
 use leasehold_raft::clock::{boot_now, unix_ms};
 use tokio::sync::watch;
@@ -10,12 +10,12 @@ use tokio::sync::watch;
 #[derive(Clone, Debug, Default)]
 pub struct ReportSender {
     writer: Arc<Mutex<ReportWriter>>,
-    published: watch::Sender<Eligibility>,
+    published: watch::Sender<MemberReport>,
 }
 
 impl ReportSender {
     #[must_use]
-    pub fn new(first: Eligibility) -> Self {
+    pub fn new(first: MemberReport) -> Self {
         let published = watch::Sender::new(first.clone());
         Self { writer: Arc::new(Mutex::new(ReportWriter::new(first))), published }
     }
@@ -36,13 +36,13 @@ impl ReportSender {
     }
 
     #[must_use]
-    pub fn borrow(&self) -> watch::Ref<'_, Eligibility> {
+    pub fn borrow(&self) -> watch::Ref<'_, MemberReport> {
         self.published.borrow()
     }
 
     /// A receiver that wakes for each urgent change from now on.
     #[must_use]
-    pub fn subscribe(&self) -> watch::Receiver<Eligibility> {
+    pub fn subscribe(&self) -> watch::Receiver<MemberReport> {
         self.published.subscribe()
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, Epoch, GroupId, NodeId, Role};
-use leasehold_node_core::lease::leader::{Leases, MemberReport, Reply};
+use leasehold_node_core::lease::leader::{Leases, Reply, ReportMessage};
 use leasehold_proto::peer::lease_server::Lease;
 use leasehold_proto::peer::{
     DaemonDiedRequest, DaemonDiedResponse, DeliverStatementResponse, HistoryPosition,
@@ -111,11 +111,11 @@ impl Lease for LeaseService {
         }
         let queried_by = request.hears.iter().copied().map(NodeId).collect();
         self.raft.record_report(from, queried_by, request.stalls);
-        let report = MemberReport {
+        let report = ReportMessage {
             sent: BootNanos(request.sent),
             leases: request.leases.iter().map(pair).collect(),
             programmed: request.programmed_index,
-            eligibility: parse(&request.eligibility)?,
+            content: parse(&request.eligibility)?,
         };
         let good = self.governor.report(from, report).await;
         let good = good.ok_or_else(|| Status::unavailable("this node is not the leader"))?;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{Epoch, GroupId, NodeId};
-use leasehold_node_core::lease::leader::{Leases, MemberReport};
+use leasehold_node_core::lease::leader::{Leases, ReportMessage};
 use leasehold_proto::peer::lease_client::LeaseClient;
 use leasehold_proto::peer::{LeaseName, ProposeRequest, RenewRequest};
 use leasehold_raft::network::{Channels, Connections, Transport, tuned};
@@ -47,7 +47,7 @@ impl ToLeader {
     }
 
     /// Sends a report. Returns the confirmed leases, or `None` if no leader replied in time.
-    pub(crate) async fn report(self, report: MemberReport) -> Option<Leases> {
+    pub(crate) async fn report(self, report: ReportMessage) -> Option<Leases> {
         let answer = tokio::time::timeout(self.limit(), self.send_report(report)).await;
         if answer.is_err() {
             // The connection may be hung. Drop it, so that the next report reconnects.
@@ -56,21 +56,21 @@ impl ToLeader {
         answer.ok()?
     }
 
-    async fn send_report(&self, report: MemberReport) -> Option<Leases> {
+    async fn send_report(&self, report: ReportMessage) -> Option<Leases> {
         let leader = self.leadership.borrow().clone();
         if leader.is_leader {
             return self.governor.report(self.node, report).await;
         }
-        let MemberReport { sent, leases, programmed, mut eligibility } = report;
-        eligibility.silent_peers = self.raft.unreachable_peers();
-        eligibility.avoids_leading = self.raft.avoids_leading();
+        let ReportMessage { sent, leases, programmed, mut content } = report;
+        content.silent_peers = self.raft.unreachable_peers();
+        content.avoids_leading = self.raft.avoids_leading();
         let hears = self.raft.asked_for_leader();
         let request = RenewRequest {
             node: self.node.0,
             sent: sent.0,
             leases: leases.into_iter().map(lease_name).collect(),
             programmed_index: programmed,
-            eligibility: serde_json::to_vec(&eligibility).ok()?,
+            eligibility: serde_json::to_vec(&content).ok()?,
             hears: hears.into_iter().map(|node| node.0).collect(),
             history: Some(self.raft.histories().own_position()),
             stalls: Some(self.raft.recent_stalls()),

@@ -55,7 +55,7 @@ pub use endpoint::TrackEndpoint;
 pub use fnv::fnv1a;
 pub use id::{Epoch, GroupId, NodeId, Revision};
 pub use load::{Dataplane, LvsTimeouts, SyncDaemon};
-pub use member::{Down, Eligibility, ForeignRouter, OtherClusters, Role, ScriptResult};
+pub use member::{Down, ForeignRouter, MemberReport, OtherClusters, Role, ScriptResult};
 pub use notify::{Alerts, Notify, SmtpServer, SmtpTls};
 pub use overriding::{Override, Overrides, RealName, overridden_since};
 pub use port_set::{PortRange, PortSet};

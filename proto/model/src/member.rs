@@ -120,7 +120,7 @@ pub struct ScriptResult {
 /// A member's report. The leader uses it for placement, and keeps it in memory only.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "EncodedReport", into = "EncodedReport")]
-pub struct Eligibility {
+pub struct MemberReport {
     /// What the member knows to be wrong with itself.
     pub conditions: Conditions,
     /// Interfaces that exist, are up and have carrier.
@@ -168,7 +168,7 @@ pub struct Eligibility {
     pub version: Option<String>,
 }
 
-impl Eligibility {
+impl MemberReport {
     /// Whether the director has yet to find out if another cluster serves a VIP of `revision`.
     #[must_use]
     pub fn probes_other_clusters(&self, revision: Revision) -> bool {

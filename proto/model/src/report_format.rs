@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AttachmentStatus, ClientView, Code, Condition, ConditionCause, Conditions, Connectivity, Down,
-    Eligibility, ForeignRouter, NodeId, Revision, ScriptResult, Severity, Tag,
+    ForeignRouter, MemberReport, NodeId, Revision, ScriptResult, Severity, Tag,
 };
 
 /// A reason for each instance.
@@ -73,8 +73,8 @@ pub(crate) struct EncodedReport {
     full: Option<String>,
 }
 
-impl From<Eligibility> for EncodedReport {
-    fn from(report: Eligibility) -> Self {
+impl From<MemberReport> for EncodedReport {
+    fn from(report: MemberReport) -> Self {
         let mut encoded = Self {
             interfaces_up: report.interfaces_up,
             without_neighbours: report.without_neighbours,
@@ -116,7 +116,7 @@ impl From<Eligibility> for EncodedReport {
     }
 }
 
-impl From<EncodedReport> for Eligibility {
+impl From<EncodedReport> for MemberReport {
     fn from(mut encoded: EncodedReport) -> Self {
         let conditions = match encoded.conditions.take() {
             Some(grouped) => ungroup(grouped, encoded.has_remedies),

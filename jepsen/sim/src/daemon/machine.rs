@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, Eligibility, Role, Zoned};
+use leasehold_model::{BootNanos, MemberReport, Role, Zoned};
 use leasehold_node_core::host::serving::{PassOutcome, Serving};
 use leasehold_node_core::lease::member::{Desired, Fencing, KernelCommand, Member, Settings};
 use leasehold_node_core::lease::renewals::Liveness;
@@ -46,7 +46,7 @@ pub(super) async fn run(
     let left = parts.world.lock().kernels[parts.host()].vips.clone();
     let adopted = left.into_iter().map(|(vip, group)| (Zoned::new(vip, INTERFACE), group));
     let member = Member::new(settings, adopted.collect());
-    let (eligibility, (orderer, orders)) = (report.subscribe(), mpsc::channel(ORDERS_MAX));
+    let (own_report, (orderer, orders)) = (report.subscribe(), mpsc::channel(ORDERS_MAX));
     let (desired, done) = (watch::Sender::default(), watch::Sender::default());
     let programmed = done.subscribe();
     tokio::spawn(bind(parts.clone(), desired.subscribe(), done));
@@ -82,7 +82,7 @@ pub(super) async fn run(
         state,
         leadership,
         won_spare: raft.won_spare(),
-        eligibility,
+        own_report,
         orders,
         programmed,
         handed_over,
@@ -94,13 +94,13 @@ pub(super) async fn run(
     holding::run(member, &mut Machine { parts, desired }, inputs).await;
 }
 
-pub(super) fn first_report(role: Role) -> Eligibility {
+pub(super) fn first_report(role: Role) -> MemberReport {
     let (interfaces_up, without_neighbours) = interfaces(true);
     match role {
         Role::Director => {
-            Eligibility { interfaces_up, without_neighbours, ..Eligibility::default() }
+            MemberReport { interfaces_up, without_neighbours, ..MemberReport::default() }
         }
-        Role::Witness => Eligibility::default(),
+        Role::Witness => MemberReport::default(),
     }
 }
 

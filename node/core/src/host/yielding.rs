@@ -103,7 +103,7 @@ impl ForeignUse {
 mod tests {
     use std::sync::Arc;
 
-    use leasehold_model::{Cause, Eligibility, Epoch, ForeignRouter, GroupId};
+    use leasehold_model::{Cause, Epoch, ForeignRouter, GroupId, MemberReport};
     use leasehold_node_config::document::parse_toml;
     use leasehold_raft_core::state::{Lease, State};
 
@@ -167,7 +167,7 @@ mod tests {
 
     #[test]
     fn after_a_first_grant_notifications_resume_once_no_router_is_found() {
-        let (state, mut report) = (half_taken_over(), Eligibility::default());
+        let (state, mut report) = (half_taken_over(), MemberReport::default());
         for listens in [true, false] {
             for name in ["a", "b"] {
                 let router = ForeignRouter { listens, ..ForeignRouter::default() };

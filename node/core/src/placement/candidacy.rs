@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use leasehold_model::{
-    Code, Condition, ConditionCause, Eligibility, ForeignMaster, Instance, OWNER, Problem, Role,
+    Code, Condition, ConditionCause, ForeignMaster, Instance, MemberReport, OWNER, Problem, Role,
     Severity, Tag,
 };
 
@@ -223,7 +223,7 @@ fn why_yielding(director: &Director<'_>, slot: &Slot<'_>) -> Option<String> {
     listens.then(|| "still listening for their adverts".to_owned())
 }
 
-fn interface_conditions(director: &str, report: &Eligibility, slot: &Slot<'_>) -> Vec<Condition> {
+fn interface_conditions(director: &str, report: &MemberReport, slot: &Slot<'_>) -> Vec<Condition> {
     let needed = slot.members.iter().flat_map(|(_, instance)| interfaces(instance, director));
     let down: BTreeSet<&str> =
         needed.filter(|name| !report.interfaces_up.contains(*name)).collect();
@@ -253,7 +253,7 @@ pub fn shared_on_link(interface: &str) -> Condition {
 pub fn wire_of<'a>(
     instance: &'a Instance,
     director: &'a str,
-    report: &Eligibility,
+    report: &MemberReport,
 ) -> Option<&'a str> {
     let all = instance.vips().map(|vip| instance.interface_of(vip, director));
     let mut up = all.filter(|name| report.interfaces_up.contains(*name));

@@ -14,8 +14,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{
-    Code, Condition, ConditionCause, Connectivity, ConnectivityFault, Eligibility, HelloResults,
-    Instance, Network, NodeId, Problem, Revision, Severity, Vip,
+    Code, Condition, ConditionCause, Connectivity, ConnectivityFault, HelloResults, Instance,
+    MemberReport, Network, NodeId, Problem, Revision, Severity, Vip,
 };
 
 use super::candidacy::{Candidacy, conditions};
@@ -134,7 +134,7 @@ impl<'a> Comparison<'a> {
         &self,
         slot: &Slot<'_>,
         found: &Condition,
-    ) -> impl Iterator<Item = &'a Eligibility> {
+    ) -> impl Iterator<Item = &'a MemberReport> {
         self.rivals(slot).filter_map(|other| other.report).filter(|report| {
             slot.members
                 .iter()

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_model::{BootNanos, Code, Down, Eligibility, GroupId, NodeId, Role, Severity};
+use leasehold_model::{BootNanos, Code, Down, GroupId, MemberReport, NodeId, Role, Severity};
 use leasehold_raft_core::state::State;
 use serde::{Deserialize, Serialize};
 
@@ -171,7 +171,7 @@ fn has_pending_move(board: Board<'_>) -> bool {
 
 fn by_member<T>(
     members: &[Director<'_>],
-    read: impl Fn(&Eligibility) -> Option<T>,
+    read: impl Fn(&MemberReport) -> Option<T>,
 ) -> BTreeMap<String, T> {
     let entry = |member: &Director<'_>| Some((member.name.to_owned(), read(member.report?)?));
     members.iter().filter_map(entry).collect()
@@ -193,7 +193,7 @@ fn unreached_voters(members: &[Director<'_>]) -> BTreeMap<NodeId, BTreeSet<Strin
 }
 
 /// One line per instance whose VIP another cluster serves. Only the first few are listed.
-pub fn vips_in_use<'a>(reports: impl Iterator<Item = &'a Eligibility>) -> Vec<String> {
+pub fn vips_in_use<'a>(reports: impl Iterator<Item = &'a MemberReport>) -> Vec<String> {
     let all = reports.flat_map(|report| report.conditions.iter());
     let in_use = all.filter(|(_, condition)| condition.code == Code::OtherCluster);
     let by_instance: BTreeMap<_, _> =

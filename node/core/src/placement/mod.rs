@@ -40,7 +40,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use leasehold_model::{
-    BootNanos, Cause, ConnectivityFault, Eligibility, Epoch, ForeignMaster, GroupId, Instance,
+    BootNanos, Cause, ConnectivityFault, Epoch, ForeignMaster, GroupId, Instance, MemberReport,
     NodeId, Revision, Role, Tag,
 };
 use leasehold_raft_core::state::ClientRecord;
@@ -71,7 +71,7 @@ pub struct Director<'a> {
     /// It may claim the spare vote of an armed pair.
     pub may_claim: bool,
     /// `None` if no report arrived within the last ttl.
-    pub report: Option<&'a Eligibility>,
+    pub report: Option<&'a MemberReport>,
     pub lag: Lag,
 }
 
@@ -194,7 +194,7 @@ impl Slot<'_> {
     }
 
     /// The member's report, if it bears on the group. A witness runs no check.
-    fn report_of<'a>(&self, member: &Director<'a>) -> Option<&'a Eligibility> {
+    fn report_of<'a>(&self, member: &Director<'a>) -> Option<&'a MemberReport> {
         member.report.filter(|_| member.role == Role::Director && !self.excludes(member.name))
     }
 

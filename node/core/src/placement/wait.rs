@@ -5,7 +5,7 @@
 //! program the new service. Their reports arrive one by one, so for a moment one director looks
 //! better than the others. Without the wait, a VIP would go there and then move again.
 
-use leasehold_model::{BootNanos, Cause, Code, Eligibility, Instance, NodeId, Revision};
+use leasehold_model::{BootNanos, Cause, Code, Instance, MemberReport, NodeId, Revision};
 
 use super::{Director, Lag, Slot};
 use crate::placement::timers::CHECKED_WITHIN;
@@ -53,7 +53,7 @@ impl Wait {
 
     /// Whether the director has finished the checks that can change a decision for `cause`. Older
     /// versions do not report this, and count as finished.
-    fn has_checked(&self, report: &Eligibility, slot: &Slot<'_>, cause: Cause) -> bool {
+    fn has_checked(&self, report: &MemberReport, slot: &Slot<'_>, cause: Cause) -> bool {
         let is_current = |checked: Option<Revision>| checked.is_none_or(|at| at >= self.revision);
         let priority = is_current(report.tracked);
         let health = is_current(report.services_checked)

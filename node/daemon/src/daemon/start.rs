@@ -10,7 +10,7 @@ use anyhow::{Context, anyhow, bail};
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::fence::{Fence, FenceError, Gate};
 use leasehold_dataplane::{Capability, Sources, links};
-use leasehold_model::{Connectivity, Eligibility, Revision, Role};
+use leasehold_model::{Connectivity, MemberReport, Revision, Role};
 use leasehold_node_core::lease::member::Fencing;
 use leasehold_raft::identity::Directory;
 use leasehold_raft::lease::{Profile, Timing};
@@ -163,19 +163,19 @@ fn require_writable(directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn first_report(role: Role) -> anyhow::Result<Eligibility> {
+async fn first_report(role: Role) -> anyhow::Result<MemberReport> {
     let version = Some(env!("CARGO_PKG_VERSION").to_owned());
     Ok(match role {
-        Role::Director => Eligibility {
+        Role::Director => MemberReport {
             // Read the links before the first report, or the leader would consider them all down.
             interfaces_up: links::interfaces_up(Addresses::open()?.handle()).await?,
             without_neighbours: links::without_neighbours(),
             ways: Some(Connectivity { looking: true, ..Connectivity::default() }),
             other_clusters_checked: Some(Revision::default()),
             version,
-            ..Eligibility::default()
+            ..MemberReport::default()
         },
-        Role::Witness => Eligibility { version, ..Eligibility::default() },
+        Role::Witness => MemberReport { version, ..MemberReport::default() },
     })
 }
 

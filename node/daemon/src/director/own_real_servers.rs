@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use leasehold_model::Eligibility;
+use leasehold_model::MemberReport;
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::Command;
 use tokio::sync::watch;
@@ -12,7 +12,10 @@ use tokio::sync::watch;
 const PAUSE: Duration = Duration::from_millis(200);
 
 /// Runs until the daemon stops.
-pub(crate) async fn record(raft: RaftNode, mut report: watch::Receiver<Eligibility>) -> Option<()> {
+pub(crate) async fn record(
+    raft: RaftNode,
+    mut report: watch::Receiver<MemberReport>,
+) -> Option<()> {
     let (node, mut states) = (raft.node(), raft.state());
     loop {
         let own = report

@@ -12,7 +12,7 @@ use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::links::{self, Link};
 use leasehold_dataplane::pace::Pace;
 use leasehold_dataplane::{Sources, sysctl};
-use leasehold_model::{Code, Config, Eligibility, Problem, Revision};
+use leasehold_model::{Code, Config, MemberReport, Problem, Revision};
 use leasehold_node_core::changes::plan::Findings;
 use leasehold_node_core::host::tracking::{Facts, evaluate};
 use leasehold_node_core::lease::report::{Fact, Machine, ReportWriter, obstacles};
@@ -25,7 +25,7 @@ use crate::member::client_probes::{self, Client};
 pub(crate) struct Current {
     pub(crate) name: String,
     pub(crate) state: Arc<State>,
-    pub(crate) report: Eligibility,
+    pub(crate) report: MemberReport,
     pub(crate) tracked: Facts,
     pub(crate) health: Health,
     pub(crate) sources: Sources,

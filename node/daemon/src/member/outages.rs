@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_model::{Eligibility, Epoch, GroupId};
+use leasehold_model::{Epoch, GroupId, MemberReport};
 use leasehold_node_core::lease::member::OpenLeases;
 use leasehold_node_core::observability::outages::{LocalView, Sightings};
 use leasehold_node_lease::Outages;
@@ -29,7 +29,7 @@ pub(crate) struct OutageRecorder {
     pub(crate) reporter: Reporter,
     pub(crate) open: watch::Receiver<OpenLeases>,
     pub(crate) taken: watch::Receiver<BTreeMap<GroupId, Epoch>>,
-    pub(crate) eligibility: watch::Receiver<Eligibility>,
+    pub(crate) own_report: watch::Receiver<MemberReport>,
     pub(crate) data_dir: PathBuf,
     /// What this daemon has saved last.
     pub(crate) saved: Arc<Mutex<Option<Sightings>>>,
@@ -52,7 +52,7 @@ impl OutageRecorder {
     }
 
     async fn follow(&self) {
-        let Self { mut open, mut taken, mut eligibility, .. } = self.clone();
+        let Self { mut open, mut taken, mut own_report, .. } = self.clone();
         let (mut states, mut liveness) = (self.raft.state(), self.raft.liveness());
         let mut pruned = None;
         loop {
@@ -63,13 +63,13 @@ impl OutageRecorder {
             let has_moves = |newer: &Arc<State>| {
                 !Arc::ptr_eq(&newer.journal, &state.journal) || newer.next_group != state.next_group
             };
-            let has_attached = |report: &Eligibility| report.attachments != local.attachments;
+            let has_attached = |report: &MemberReport| report.attachments != local.attachments;
             tokio::select! {
                 Ok(()) = open.changed() => {}
                 Ok(()) = taken.changed() => {}
                 Ok(()) = liveness.changed() => {}
                 true = async { states.wait_for(has_moves).await.is_ok() } => {}
-                true = async { eligibility.wait_for(has_attached).await.is_ok() } => {}
+                true = async { own_report.wait_for(has_attached).await.is_ok() } => {}
                 else => return,
             }
         }
@@ -79,7 +79,7 @@ impl OutageRecorder {
     fn update(&self) -> (LocalView, Arc<State>) {
         let open = self.open.borrow().clone();
         let taken = self.taken.borrow().clone();
-        let attachments = self.eligibility.borrow().attachments.clone();
+        let attachments = self.own_report.borrow().attachments.clone();
         let has_quorum = self.raft.liveness().borrow().has_quorum;
         let local = LocalView { open, taken, attachments, has_quorum };
         let state = self.raft.state().borrow().clone();

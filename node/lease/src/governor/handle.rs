@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use leasehold_model::{BootNanos, Cause, GroupId, NodeId};
-use leasehold_node_core::lease::leader::{Leases, MemberReport, Reply, Reports};
+use leasehold_node_core::lease::leader::{Leases, Reply, ReportMessage, Reports};
 use leasehold_node_core::placement::Explanation;
 use leasehold_raft::state::JournalRecord;
 use tokio::sync::{Mutex, broadcast, mpsc, oneshot, watch};
@@ -61,7 +61,7 @@ impl Handle {
 
     /// Delivers a report, and returns the leases that it renews. `None` if this node can't confirm
     /// that it leads.
-    pub(crate) async fn report(&self, from: NodeId, report: MemberReport) -> Option<Leases> {
+    pub(crate) async fn report(&self, from: NodeId, report: ReportMessage) -> Option<Leases> {
         let reply = self.request(|answer| Event::Report(from, report, answer)).await?;
         if let Reply::Confirmed(good) = reply { Some(good) } else { None }
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use leasehold_model::{BootNanos, Cause, GroupId, NodeId};
 use leasehold_node_core::lease::leader::{
-    Contact, Leader, LeaderCommand, Leases, MemberReport, Notice, Reply, Reports, Settled,
+    Contact, Leader, LeaderCommand, Leases, Notice, Reply, ReportMessage, Reports, Settled,
 };
 use leasehold_node_core::lease::renewals::Liveness;
 use leasehold_node_core::observability::events::EventRecorder;
@@ -34,7 +34,7 @@ const NEWS: usize = 256;
 enum Event {
     Leadership(Option<u64>),
     Liveness(Liveness),
-    Report(NodeId, MemberReport, oneshot::Sender<Reply>),
+    Report(NodeId, ReportMessage, oneshot::Sender<Reply>),
     Release(NodeId, Leases, Cause, oneshot::Sender<Reply>),
     Died(NodeId, Leases),
     Explain(GroupId, oneshot::Sender<Option<Explanation>>),

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use leasehold_model::{Code, Condition, Eligibility, NodeId, Severity, Tag, Unit};
+use leasehold_model::{Code, Condition, MemberReport, NodeId, Severity, Tag, Unit};
 use leasehold_raft_core::state::{State, SwitchPlan};
 use serde::{Deserialize, Serialize};
 
@@ -28,7 +28,7 @@ pub struct Inspection {
     pub keepalived: Keepalived,
     /// systemd runs keepalived, so the director can stop it.
     pub has_active_unit: bool,
-    pub report: Eligibility,
+    pub report: MemberReport,
     /// The MAC addresses of the other machines that answer for each VIP.
     pub answers: BTreeMap<IpAddr, BTreeSet<String>>,
     /// The failures of a fresh probe. A running check counts a new real server as up at first.

@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_model::{Code, Eligibility, NodeId, Role};
+use leasehold_model::{Code, MemberReport, NodeId, Role};
 use leasehold_node_config::document::parse_toml;
 use leasehold_raft_core::state::{Command, Entry, MigrationChange, Outcome, State, SwitchPlan};
 
@@ -224,7 +224,7 @@ fn a_vip_that_keepalived_has_nowhere_is_down() {
     let state = Pair::rehearsing("").state;
     let count = |address: [u8; 4]| {
         let report =
-            Eligibility { own_addresses: [address.into()].into(), ..Eligibility::default() };
+            MemberReport { own_addresses: [address.into()].into(), ..MemberReport::default() };
         let (reports, mut found) = (Reports::default(), Collector::default());
         let mut directors = PlacementInput::new(&state, &reports, |_, _| false).directors();
         directors.iter_mut().for_each(|director| director.report = Some(&report));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use leasehold_model::{BootNanos, Cause, Code, Config, Eligibility, GroupId, NodeId, Role};
+use leasehold_model::{BootNanos, Cause, Code, Config, GroupId, MemberReport, NodeId, Role};
 
 use super::{Move, Subject};
 use crate::changes::carry_over::{Groups, carry_over};
@@ -37,7 +37,7 @@ impl ClusterView<'_> {
     /// Calls `read` with this view, in which `predict` has replaced each report.
     pub(super) fn with_reports<T>(
         &self,
-        predict: impl Fn(&Director<'_>, &Eligibility) -> Eligibility,
+        predict: impl Fn(&Director<'_>, &MemberReport) -> MemberReport,
         read: impl FnOnce(&ClusterView<'_>) -> T,
     ) -> T {
         let report = |director: &Director<'_>| Some(predict(director, director.report?));

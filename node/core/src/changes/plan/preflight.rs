@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use leasehold_model::{
-    Code, Condition, Eligibility, NodeId, ServiceMatch, Severity, Tag, VirtualServer,
+    Code, Condition, MemberReport, NodeId, ServiceMatch, Severity, Tag, VirtualServer,
 };
 use serde::{Deserialize, Serialize};
 
@@ -22,7 +22,7 @@ use crate::placement::Director;
 #[serde(default)]
 pub struct Findings {
     /// The report that the director would send.
-    pub report: Eligibility,
+    pub report: MemberReport,
     /// The VIPs that clients would no longer reach on this director, and why.
     pub cut_off: BTreeMap<IpAddr, String>,
     /// The names of the changed virtual servers that this director can't serve now.
@@ -104,8 +104,8 @@ impl Transition<'_> {
         &self,
         all: &AllFindings,
         director: &Director<'_>,
-        now: &Eligibility,
-    ) -> Eligibility {
+        now: &MemberReport,
+    ) -> MemberReport {
         if let Some(found) = all.get(&director.node) {
             return predict_report(self.after, self.after, director.name, &found.report);
         }
@@ -262,7 +262,7 @@ fn failed_client_check(all: &AllFindings, instance: &str) -> Option<String> {
     Some(format!("{instance} would count as down (its client check fails: {})", failures.first()?))
 }
 
-fn failed_check<'a>(report: &'a Eligibility, instance: &str) -> Option<&'a str> {
+fn failed_check<'a>(report: &'a MemberReport, instance: &str) -> Option<&'a str> {
     let codes =
         [Code::ScriptFailed, Code::TrackingFault, Code::TrackingWarning, Code::ScriptCannotStart];
     let mut found =

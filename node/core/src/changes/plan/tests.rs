@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_model::{
-    Cause, Code, Condition, Config, Connectivity, Eligibility, GroupId, NodeId, Revision, Role,
+    Cause, Code, Condition, Config, Connectivity, GroupId, MemberReport, NodeId, Revision, Role,
 };
 use leasehold_node_config::document;
 
@@ -134,7 +134,7 @@ pub(super) fn slots<'a>(
 
 /// Two directors; a test may drain the second or give it a higher priority.
 pub(super) struct Site {
-    pub(super) up: Eligibility,
+    pub(super) up: MemberReport,
     pub(super) drained: bool,
 }
 
@@ -144,7 +144,7 @@ impl Site {
         // No director has checked a revision that is only planned.
         let tracked = Some(Revision(0));
         Self {
-            up: Eligibility { interfaces_up, tracked, ..Eligibility::default() },
+            up: MemberReport { interfaces_up, tracked, ..MemberReport::default() },
             drained: false,
         }
     }

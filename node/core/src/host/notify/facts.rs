@@ -1,11 +1,11 @@
 //! The notifier's input: this director's current state, built from the configuration and the
-//! director's eligibility report.
+//! director's report.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
 use leasehold_model::{
-    Cause, Code, Config, Eligibility, Epoch, ForeignRouter, GroupId, Instance, NodeId, Notify,
+    Cause, Code, Config, Epoch, ForeignRouter, GroupId, Instance, MemberReport, NodeId, Notify,
     Revision, Role, Unit,
 };
 use leasehold_raft_core::state::State;
@@ -93,7 +93,7 @@ impl Facts {
     pub fn gather(
         config: &Config,
         director: &str,
-        report: &Eligibility,
+        report: &MemberReport,
         lease: impl Fn(&str) -> Option<GroupId>,
         held: impl Fn(&str) -> Option<Held>,
     ) -> Self {
@@ -105,7 +105,7 @@ impl Facts {
     pub fn of_units(
         units: Vec<Unit<'_>>,
         director: &str,
-        report: &Eligibility,
+        report: &MemberReport,
         lease: impl Fn(&str) -> Option<GroupId>,
         held: impl Fn(&str) -> Option<Held>,
     ) -> Self {
@@ -130,7 +130,7 @@ impl Facts {
         &mut self,
         state: &State,
         director: &str,
-        report: &Eligibility,
+        report: &MemberReport,
         claims: &ClaimedVips,
     ) {
         if state.holds_notifications_back(director) {
@@ -169,7 +169,7 @@ impl MemberFacts {
     }
 }
 
-fn members(unit: &Unit<'_>, director: &str, report: &Eligibility) -> Vec<MemberFacts> {
+fn members(unit: &Unit<'_>, director: &str, report: &MemberReport) -> Vec<MemberFacts> {
     let facts = |(name, instance): &(&str, &Instance)| {
         let candidacy = Comparison::of(&[], &[]).candidacy(
             &Director {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_model::{Code, Config, Eligibility, Instance, Notify, Script, SyncGroup};
+use leasehold_model::{Code, Config, Instance, MemberReport, Notify, Script, SyncGroup};
 use proptest::prelude::*;
 
 use super::*;
@@ -331,9 +331,9 @@ fn synced() -> Config {
 
 #[test]
 fn facts_combine_the_configuration_and_the_directors_report() {
-    let mut report = Eligibility {
+    let mut report = MemberReport {
         interfaces_up: BTreeSet::from(["eth0".to_owned()]),
-        ..Eligibility::default()
+        ..MemberReport::default()
     };
     report.priority_delta.insert("in".to_owned(), -20);
     let facts = Facts::gather(
@@ -365,14 +365,14 @@ fn a_directors_notify_overrides_apply_only_to_that_director() {
     let inside = config.instances.get_mut("in").expect("it is there");
     inside.directors.entry("ds1".to_owned()).or_default().notify = own;
     for (director, notifies) in [("ds1", true), ("ds2", false)] {
-        let facts = Facts::gather(&config, director, &Eligibility::default(), |_| None, |_| None);
+        let facts = Facts::gather(&config, director, &MemberReport::default(), |_| None, |_| None);
         assert_eq!(facts.units[0].members[1].notifies_deletion, notifies, "{director}");
     }
 }
 
 #[test]
 fn stopping_or_being_impaired_is_no_fault() {
-    let mut report = Eligibility { stopping: true, ..Eligibility::default() };
+    let mut report = MemberReport { stopping: true, ..MemberReport::default() };
     report.interfaces_up.extend(["eth0".to_owned(), "eth1".to_owned()]);
     report.conditions.add("out", Code::BalancingFailed, "no IPVS");
     let facts = Facts::gather(&synced(), "ds1", &report, |_| None, |_| None);
@@ -393,7 +393,7 @@ fn waiting_for_a_first_result_neither_begins_nor_ends_a_fault() {
         (None, Some("GROUP \"G\" BACKUP 0 0")),
     ] {
         let interfaces_up = ["eth0", "eth1"].map(str::to_owned).into();
-        let mut report = Eligibility { interfaces_up, ..Eligibility::default() };
+        let mut report = MemberReport { interfaces_up, ..MemberReport::default() };
         code.into_iter().for_each(|code| report.conditions.add("in", code, "script chk"));
         world.facts = Facts::gather(&synced(), "ds1", &report, |_| None, |_| None);
         assert_eq!(world.poll().pop().as_deref(), expected, "{code:?}");

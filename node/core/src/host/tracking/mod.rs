@@ -30,7 +30,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{
-    Code, Condition, ConditionCause, Config, Eligibility, Instance, OWNER, Revision, Severity,
+    Code, Condition, ConditionCause, Config, Instance, MemberReport, OWNER, Revision, Severity,
     Tracking, Weight,
 };
 
@@ -179,8 +179,8 @@ pub fn predict_report(
     before: &Config,
     after: &Config,
     director: &str,
-    now: &Eligibility,
-) -> Eligibility {
+    now: &MemberReport,
+) -> MemberReport {
     let facts = Facts { interfaces_up: now.interfaces_up.clone(), ..Facts::default() };
     let part = |all: Tracking| Tracking { interfaces: all.interfaces, ..Tracking::default() };
     let [mut old, new] = [before, after]

@@ -39,7 +39,7 @@ fn only_a_check_that_passed_claims_the_role() {
 
 #[test]
 fn a_dry_run_assumes_that_a_new_role_is_claimed() {
-    let report = predict_report(&Config::default(), &config(), "ds1", &Eligibility::default());
+    let report = predict_report(&Config::default(), &config(), "ds1", &MemberReport::default());
     assert!(report.conditions.find(Some("db"), Code::RoleClaimed).is_some());
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, Eligibility};
+use leasehold_model::{BootNanos, MemberReport};
 use leasehold_raft_core::state::Command;
 
 use super::{Leases, Reports};
@@ -11,13 +11,13 @@ use crate::placement::Lag;
 
 /// What a member sends the leader: what it can serve, and what it serves.
 #[derive(Clone, Debug)]
-pub struct MemberReport {
+pub struct ReportMessage {
     /// The member's clock, which orders its reports. 0 from a version that does not send it.
     pub sent: BootNanos,
     pub leases: Leases,
     /// The log index that the member's fence and addresses reflect.
     pub programmed: u64,
-    pub eligibility: Box<Eligibility>,
+    pub content: Box<MemberReport>,
 }
 
 /// Raft's view of the member that sent a report.

@@ -50,9 +50,9 @@ use progress::Progress;
 use schedule::PlacementSchedule;
 use via_leader::Protocol;
 
-pub use command::{Contact, LeaderCommand, MemberReport, Notice, Reply, Settled};
+pub use command::{Contact, LeaderCommand, Notice, Reply, ReportMessage, Settled};
 pub use placement_input::PlacementInput;
-pub use reports::{Report, Reports};
+pub use reports::{ReceivedReport, Reports};
 
 /// After this many stalls in a row, the leader steps down.
 const STALLS_MAX: u32 = 3;
@@ -187,11 +187,11 @@ impl Leader {
         &mut self,
         request: u64,
         from: NodeId,
-        report: MemberReport,
+        report: ReportMessage,
         mut contact: Contact,
         now: BootNanos,
     ) {
-        let MemberReport { sent, leases, programmed, eligibility } = report;
+        let ReportMessage { sent, leases, programmed, content } = report;
         if self.term.is_none() || self.reports.get(from).is_some_and(|known| sent < known.sent) {
             return self.answer(Some(request), Reply::AskAgain);
         }
@@ -199,7 +199,7 @@ impl Leader {
         if self.reports.get(from).is_none() {
             self.progress.handle_return(from);
         }
-        if self.reports.record(from, (sent, programmed), *eligibility, contact, now) {
+        if self.reports.record(from, (sent, programmed), *content, contact, now) {
             self.publish();
         } else if !self.state.retiring.is_empty() {
             // The member may have dropped an address that another director waits for.

@@ -55,7 +55,7 @@ impl<'a> PlacementInput<'a> {
                         None => member.votes && member.incarnation > 0,
                     },
                     may_claim: is_armed && with_spare.is_some_and(|set| set.contains(node)),
-                    report: report.map(|report| &report.eligibility),
+                    report: report.map(|report| &report.content),
                     lag: report.map_or(Lag::None, |report| report.lag),
                 }
             })

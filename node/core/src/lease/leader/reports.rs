@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_model::{BootNanos, Eligibility, NodeId};
+use leasehold_model::{BootNanos, MemberReport, NodeId};
 
 use super::Contact;
 use crate::placement::Lag;
 
 #[derive(Clone, Debug)]
-pub struct Report {
-    pub eligibility: Eligibility,
+pub struct ReceivedReport {
+    pub content: MemberReport,
     /// The log index that the member's fence and addresses reflect.
     pub(super) programmed: u64,
     /// When the member sent the report, by its own clock.
@@ -22,21 +22,20 @@ pub struct Report {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Reports(BTreeMap<NodeId, Report>);
+pub struct Reports(BTreeMap<NodeId, ReceivedReport>);
 
 impl Reports {
-    /// Stores a report. Returns true if the member's eligibility or contact has changed.
+    /// Stores a report. Returns true if its content or the member's contact has changed.
     pub(super) fn record(
         &mut self,
         node: NodeId,
         (sent, programmed): (BootNanos, u64),
-        eligibility: Eligibility,
+        content: MemberReport,
         contact: Contact,
         now: BootNanos,
     ) -> bool {
         let known = self.0.get(&node);
-        let is_news =
-            known.is_none_or(|last| last.eligibility != eligibility || last.contact != contact);
+        let is_news = known.is_none_or(|last| last.content != content || last.contact != contact);
         // Renewals may arrive out of order: keep the highest index. Only a restart resets it to 0.
         let earlier =
             known.filter(|_| !is_news && programmed > 0).map_or(0, |last| last.programmed);
@@ -47,31 +46,28 @@ impl Reports {
         let since = known.map_or(now, |last| last.since);
         self.0.insert(
             node,
-            Report { eligibility, programmed, sent, received_at: now, since, contact, lag },
+            ReceivedReport { content, programmed, sent, received_at: now, since, contact, lag },
         );
         is_news
     }
 
-    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&NodeId, &mut Report)> {
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&NodeId, &mut ReceivedReport)> {
         self.0.iter_mut()
     }
 
     /// Whether `node` is a voter that keeps up with the log, and is not stopping.
     pub(super) fn is_ready(&self, node: NodeId) -> bool {
         let own = self.0.get(&node);
-        own.is_some_and(|own| {
-            own.contact.votes && own.lag == Lag::None && !own.eligibility.stopping
-        })
+        own.is_some_and(|own| own.contact.votes && own.lag == Lag::None && !own.content.stopping)
     }
 
     /// Whether `node` has two-way contact with every member that reports to this leader.
     pub(super) fn is_connected(&self, node: NodeId) -> bool {
         let Some(own) = self.0.get(&node) else { return false };
-        let is_cut = |(peer, report): (&NodeId, &Report)| {
-            own.eligibility.silent_peers.contains(peer)
-                || report.eligibility.silent_peers.contains(&node)
+        let is_cut = |(peer, report): (&NodeId, &ReceivedReport)| {
+            own.content.silent_peers.contains(peer) || report.content.silent_peers.contains(&node)
         };
-        !own.eligibility.avoids_leading && !self.0.iter().any(is_cut)
+        !own.content.avoids_leading && !self.0.iter().any(is_cut)
     }
 
     pub(super) fn all_keep_up(&self) -> bool {
@@ -104,11 +100,11 @@ impl Reports {
 
     #[must_use]
     pub fn has_full_disk(&self) -> bool {
-        self.0.values().any(|report| report.eligibility.full_disk().is_some())
+        self.0.values().any(|report| report.content.full_disk().is_some())
     }
 
     #[must_use]
-    pub fn get(&self, node: NodeId) -> Option<&Report> {
+    pub fn get(&self, node: NodeId) -> Option<&ReceivedReport> {
         self.0.get(&node)
     }
 }

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, Code, Condition, Connectivity, Eligibility};
+use leasehold_model::{BootNanos, Code, Condition, Connectivity, MemberReport};
 use leasehold_raft_core::lease::{IDLE_INTERVAL, Timing};
 
 /// After a fault, reports stay frequent for this long. By then the leader's heartbeats arrive again,
@@ -25,7 +25,7 @@ const COSTS_A_LEASE: [Code; 7] = [
 
 #[derive(Debug, Default)]
 pub(super) struct Delivery {
-    report: Eligibility,
+    report: MemberReport,
     /// When the report last got worse, if no leader has received that yet.
     news_at: Option<BootNanos>,
     /// When the first report was sent since a leader last replied.
@@ -40,7 +40,7 @@ pub(super) struct Delivery {
 }
 
 impl Delivery {
-    pub(super) fn handle_report(&mut self, report: Eligibility, now: BootNanos) {
+    pub(super) fn handle_report(&mut self, report: MemberReport, now: BootNanos) {
         if is_worse(&report, &self.report) {
             self.news_at = Some(now);
         }
@@ -104,12 +104,12 @@ impl Delivery {
 
 /// Whether `new` has a reason to take a lease from the director that `old` lacks. An interface that
 /// is down does not count: the holder gives up the groups that need it, and keeps the others.
-fn is_worse(new: &Eligibility, old: &Eligibility) -> bool {
+fn is_worse(new: &MemberReport, old: &MemberReport) -> bool {
     let is_new = |(instance, condition): (Option<&str>, &Condition)| {
         COSTS_A_LEASE.contains(&condition.code)
             && old.conditions.find_same(instance, condition).is_none()
     };
-    let delta = |report: &Eligibility, name| report.priority_delta.get(name).copied().unwrap_or(0);
+    let delta = |report: &MemberReport, name| report.priority_delta.get(name).copied().unwrap_or(0);
     let mut tracked = new.priority_delta.keys().chain(old.priority_delta.keys());
     let unknown = Connectivity::default();
     let [new_ways, old_ways] = [new, old].map(|report| report.ways.as_ref().unwrap_or(&unknown));
@@ -131,25 +131,25 @@ mod tests {
 
     use super::*;
 
-    fn hearing(directors: &[u64], lost: &[u64]) -> Eligibility {
+    fn hearing(directors: &[u64], lost: &[u64]) -> MemberReport {
         let [directors, lost] =
             [directors, lost].map(|nodes| nodes.iter().copied().map(NodeId).collect());
         let hearing = [("eth0".to_owned(), HelloResults { directors, lost, never: false })].into();
         let ways = Some(Connectivity { hearing, ..Connectivity::default() });
-        Eligibility { ways, ..Eligibility::default() }
+        MemberReport { ways, ..MemberReport::default() }
     }
 
     #[test]
     fn only_a_change_that_can_cost_a_lease_is_news() {
         let well = || hearing(&[2, 3], &[]);
-        let delta = |by| Eligibility { priority_delta: [("a".to_owned(), by)].into(), ..well() };
+        let delta = |by| MemberReport { priority_delta: [("a".to_owned(), by)].into(), ..well() };
         let mut fault = well();
         fault.conditions.add("a", Code::TrackingFault, "");
         for worse in [fault, delta(-5), hearing(&[], &[2, 3])] {
             assert!(is_worse(&worse, &well()) && !is_worse(&well(), &worse), "{worse:?}");
         }
         assert!(is_worse(&well(), &delta(5)), "the director has lost a bonus");
-        let real_server = Eligibility { down: Some(Down::default()), ..well() };
+        let real_server = MemberReport { down: Some(Down::default()), ..well() };
         for harmless in [real_server, delta(5), hearing(&[2], &[3])] {
             assert!(!is_worse(&harmless, &well()), "{harmless:?}");
         }

@@ -1,6 +1,6 @@
 //! Sends a member's reports to the leader.
 
-use leasehold_model::{BootNanos, Eligibility};
+use leasehold_model::{BootNanos, MemberReport};
 
 use super::{Member, MemberCommand};
 use crate::lease::leader::Leases;
@@ -15,7 +15,7 @@ impl Member {
     }
 
     /// Records this node's new report, and sends it at once.
-    pub fn handle_report(&mut self, report: Eligibility, now: BootNanos) {
+    pub fn handle_report(&mut self, report: MemberReport, now: BootNanos) {
         self.delivery.handle_report(report, now);
         self.needs_link_check = true;
         self.report_now(now);

@@ -19,8 +19,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use leasehold_model::{
-    AttachmentStatus, BootNanos, ClientView, Code, Condition, Connectivity, Down, Eligibility,
-    ForeignRouter, NodeId, OtherClusters, Problem, Revision, ScriptResult, Since, Tag,
+    AttachmentStatus, BootNanos, ClientView, Code, Condition, Connectivity, Down, ForeignRouter,
+    MemberReport, NodeId, OtherClusters, Problem, Revision, ScriptResult, Since, Tag,
 };
 
 use crate::host::tracking::Verdict;
@@ -137,7 +137,7 @@ pub enum Update {
 
 #[derive(Debug, Default)]
 pub struct ReportWriter {
-    report: Eligibility,
+    report: MemberReport,
     /// The wall clock, and the latest revision that tracking has seen.
     now: (u64, Revision),
     awaited: Revision,
@@ -149,12 +149,12 @@ pub struct ReportWriter {
 
 impl ReportWriter {
     #[must_use]
-    pub fn new(first: Eligibility) -> Self {
+    pub fn new(first: MemberReport) -> Self {
         Self { report: first, ..Self::default() }
     }
 
     #[must_use]
-    pub fn report(&self) -> &Eligibility {
+    pub fn report(&self) -> &MemberReport {
         &self.report
     }
 

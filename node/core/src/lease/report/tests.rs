@@ -101,12 +101,12 @@ fn an_older_leader_finds_the_conditions_in_its_own_fields() {
     for (field, expected) in old_fields().as_object().unwrap() {
         assert_eq!(encoded[field], *expected, "{field}");
     }
-    assert_eq!(serde_json::from_value::<Eligibility>(encoded).unwrap(), *writer.report());
+    assert_eq!(serde_json::from_value::<MemberReport>(encoded).unwrap(), *writer.report());
 }
 
 #[test]
 fn the_fields_of_an_older_member_become_conditions() {
-    let report: Eligibility = serde_json::from_value(old_fields()).unwrap();
+    let report: MemberReport = serde_json::from_value(old_fields()).unwrap();
     let all = report.conditions.iter();
     let found: Vec<_> = all.map(|(name, found)| (name, found.code, found.severity)).collect();
     let web = Some("web");
@@ -125,7 +125,7 @@ fn the_fields_of_an_older_member_become_conditions() {
 #[test]
 fn an_unknown_code_keeps_its_severity() {
     let condition = json!({"severity": "ineligible", "code": "from_the_future", "reason": "why"});
-    let report: Eligibility =
+    let report: MemberReport =
         serde_json::from_value(json!({"conditions": [[condition, ["web"]]]})).unwrap();
     let found = report.conditions.find(Some("web"), Code::Unknown).unwrap();
     assert_eq!(found.severity, Severity::Ineligible);
@@ -133,7 +133,7 @@ fn an_unknown_code_keeps_its_severity() {
 
 #[test]
 fn a_remedy_and_a_cause_pass_between_versions() {
-    let mut report = Eligibility::default();
+    let mut report = MemberReport::default();
     let cause = Some(leasehold_model::ConditionCause::Interface("eth1".to_owned()));
     let link = Condition::new(Code::TrackingFault, "tracked interface eth1 is down or missing");
     report.conditions.insert(Some("web"), Condition { cause, ..link });
@@ -145,9 +145,9 @@ fn a_remedy_and_a_cause_pass_between_versions() {
         entry[0].as_object_mut().unwrap().retain(|key, _| key != "remedy" && key != "cause");
     }
     assert!(sent["conditions"].to_string().contains("it is taken; rename it"), "{sent}");
-    assert_eq!(serde_json::from_value::<Eligibility>(sent).unwrap(), report, "as 0.3.0 sends it");
+    assert_eq!(serde_json::from_value::<MemberReport>(sent).unwrap(), report, "as 0.3.0 sends it");
 
     report.conditions.add("web", Code::HookFailed, "it printed: one; two");
     let sent = serde_json::to_value(&report).unwrap();
-    assert_eq!(serde_json::from_value::<Eligibility>(sent).unwrap(), report);
+    assert_eq!(serde_json::from_value::<MemberReport>(sent).unwrap(), report);
 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_model::{Eligibility, NodeId, Role, Severity};
+use leasehold_model::{MemberReport, NodeId, Role, Severity};
 use leasehold_raft_core::state::State;
 
 use super::survey::{as_listed, of_group};
@@ -15,7 +15,7 @@ use crate::placement::{Comparison, Director, Lag, Slot};
 pub fn list_own_report(
     state: &State,
     (node, name): (NodeId, &str),
-    report: &Eligibility,
+    report: &MemberReport,
     served: &[Slot<'_>],
 ) -> Vec<ListedCondition> {
     // Votes, drain and lag do not decide whether a holder refuses clients.

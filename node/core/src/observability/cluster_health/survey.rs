@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
 use leasehold_model::{
-    Code, Condition, Config, ConnectivityFault, Eligibility, RealName, Role, Severity, Tag,
+    Code, Condition, Config, ConnectivityFault, MemberReport, RealName, Role, Severity, Tag,
     VirtualServer,
 };
 use leasehold_raft_core::state::State;
@@ -100,7 +100,7 @@ fn of_member(director: &Director<'_>) -> impl Iterator<Item = Condition> {
 
 fn real_servers(
     config: &Config,
-    report: &Eligibility,
+    report: &MemberReport,
     counts: &dyn Fn(&VirtualServer) -> bool,
 ) -> Vec<Condition> {
     let Some(down) = &report.down else { return Vec::new() };

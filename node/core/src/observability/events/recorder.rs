@@ -279,7 +279,7 @@ impl EventRecorder {
                     let ago = now.since(failed_at.or(heard).unwrap_or(term.led_until));
                     self.report_presence(*node, true, now, unix_ms.saturating_sub(ms(ago)));
                 }
-                (Some(report), true) if !report.eligibility.stopping && is_fresh => {
+                (Some(report), true) if !report.content.stopping && is_fresh => {
                     self.report_presence(*node, false, now, unix_ms);
                 }
                 (None | Some(_), true | false) => {}

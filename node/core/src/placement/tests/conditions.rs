@@ -54,7 +54,7 @@ fn a_script_that_cannot_start_costs_the_vip_once_it_is_known_to_run_elsewhere() 
 
 #[test]
 fn a_holder_lists_its_own_outage_as_the_leader_would() {
-    let faults: [fn(&mut Eligibility); 2] = [
+    let faults: [fn(&mut MemberReport); 2] = [
         |report| report.conditions.add("web", Code::HookFailed, "it exited with 1"),
         |report| report.interfaces_up.clear(),
     ];

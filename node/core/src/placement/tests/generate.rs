@@ -276,7 +276,7 @@ impl Change {
 }
 
 impl Reported {
-    fn apply(self, report: &mut Eligibility, group: &world::Group) {
+    fn apply(self, report: &mut MemberReport, group: &world::Group) {
         let (name, ways) = (group.name.as_str(), report.ways.as_mut().unwrap());
         match self {
             Self::Condition(Code::ScriptCannotStart) => {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_model::{
-    BootNanos, Candidate, Eligibility, GroupId, Instance, NodeId, Revision, Role, Scope, Vip,
+    BootNanos, Candidate, GroupId, Instance, MemberReport, NodeId, Revision, Role, Scope, Vip,
 };
 use leasehold_raft_core::state::{ClientRecord, State};
 
@@ -15,7 +15,7 @@ pub(super) const LEADER: NodeId = NodeId(1);
 /// A small cluster whose fields the tests set directly.
 #[derive(Debug)]
 pub(super) struct World {
-    pub(super) members: Vec<(NodeId, String, Role, bool, Option<Eligibility>)>,
+    pub(super) members: Vec<(NodeId, String, Role, bool, Option<MemberReport>)>,
     pub(super) lags: BTreeMap<NodeId, Lag>,
     pub(super) groups: Vec<Group>,
     pub(super) placer: Placer,
@@ -60,7 +60,7 @@ impl World {
 
     pub(super) fn empty(directors: usize) -> Self {
         let up =
-            Eligibility { interfaces_up: ["eth0".to_owned()].into(), ..Eligibility::default() };
+            MemberReport { interfaces_up: ["eth0".to_owned()].into(), ..MemberReport::default() };
         let member = |index: usize| {
             let node = NodeId(index as u64 + 1);
             (node, format!("ds{node}"), Role::Director, false, Some(up.clone()))
@@ -112,7 +112,7 @@ impl World {
         self.groups.last_mut().unwrap()
     }
 
-    pub(super) fn report(&mut self, node: u64) -> &mut Eligibility {
+    pub(super) fn report(&mut self, node: u64) -> &mut MemberReport {
         let index = usize::try_from(node - 1).unwrap();
         self.members[index].4.as_mut().unwrap()
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use leasehold_model::{Eligibility, NodeId, Severity};
+use leasehold_model::{MemberReport, NodeId, Severity};
 use leasehold_raft_core::lease::{StandIn, spare_among};
 use leasehold_raft_core::state::State;
 
@@ -77,7 +77,7 @@ impl View<'_> {
 
 /// Whether the director could serve any instance, as far as its own report shows.
 #[must_use]
-pub fn can_serve(state: &State, node: NodeId, report: &Eligibility) -> bool {
+pub fn can_serve(state: &State, node: NodeId, report: &MemberReport) -> bool {
     let Some(member) = state.members.get(&node).filter(|member| !member.drained) else {
         return false;
     };

@@ -36,7 +36,7 @@ pub(super) fn write(out: &mut Exposition, view: &View, presence: &Presence, vrrp
     let state = &presence.state;
     // Copy the values, so that a scrape does not block the threads that write them.
     let open = view.open.borrow().clone();
-    let deltas = view.eligibility.borrow().priority_delta.clone();
+    let deltas = view.own_report.borrow().priority_delta.clone();
     let now = boot_now();
     let left = |group: GroupId, lease: &Lease| {
         let mine = open.get(&group).filter(|held| held.epoch == lease.epoch);

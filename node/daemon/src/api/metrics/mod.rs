@@ -68,7 +68,7 @@ impl Sources {
             "This node's cluster, name and version.",
             [(labels, true)],
         );
-        let is_full = view.eligibility.borrow().full_disk().is_some();
+        let is_full = view.own_report.borrow().full_disk().is_some();
         out.gauge(
             "leasehold_disk_full",
             "Whether the disk is too full for a configuration change.",

@@ -38,7 +38,7 @@ impl View {
     }
 
     pub(crate) async fn last_results(&self) -> LastResults {
-        if !self.is_director || self.eligibility.borrow().stopping {
+        if !self.is_director || self.own_report.borrow().stopping {
             return LastResults::default();
         }
         let (real, tracked) = tokio::join!(self.check_results.get(), self.tracked_results.get());

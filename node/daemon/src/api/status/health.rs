@@ -86,7 +86,7 @@ impl View {
             lease.holder == Some(self.node) && presence.is_served(*group, lease)
         });
         let served = PlacementInput::new(state, &no_reports, |_, _| false).slots_of(served);
-        let report = self.eligibility.borrow().clone();
+        let report = self.own_report.borrow().clone();
         list_own_report(state, (self.node, &self.name), &report, &served)
     }
 

@@ -93,7 +93,7 @@ impl Presence {
     pub(super) fn state_name(&self, node: NodeId, member: &Member) -> &'static str {
         let is_stopping = node != self.node
             && matches!(&self.source, Source::Reports(reports)
-                if reports.get(node).is_some_and(|report| report.eligibility.stopping));
+                if reports.get(node).is_some_and(|report| report.content.stopping));
         match self.is_up(node, member) {
             _ if member.drained => "drained",
             Some(true) if is_stopping => "stopping",

@@ -7,7 +7,7 @@ use std::time::Duration;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::service::Health;
 use leasehold_dataplane::vrrp::wire::Reason;
-use leasehold_model::{Code, Down, Eligibility, GroupId, Instance, NodeId, Role, Tag};
+use leasehold_model::{Code, Down, GroupId, Instance, MemberReport, NodeId, Role, Tag};
 use leasehold_node_config::cluster_file::ArbiterSetting;
 use leasehold_node_core::lease::member::OpenLeases;
 use leasehold_node_core::lease::renewals::{Liveness, PathStatus};
@@ -59,7 +59,7 @@ pub(crate) struct View {
     pub(crate) outbox: watch::Receiver<Outbox>,
     pub(crate) loads: watch::Receiver<Loads>,
     pub(crate) vrrp: watch::Receiver<VrrpView>,
-    pub(crate) eligibility: watch::Receiver<Eligibility>,
+    pub(crate) own_report: watch::Receiver<MemberReport>,
     pub(crate) address: address::Handle,
     pub(crate) arbiter: Option<watch::Receiver<Option<ArbiterSetting>>>,
 }
@@ -195,7 +195,7 @@ impl View {
         let state = &presence.state;
         let name =
             |node| state.members.get(&node).map_or_else(String::new, |member| member.name.clone());
-        let own = self.eligibility.borrow().clone();
+        let own = self.own_report.borrow().clone();
         let faults = own.ways.as_ref().map(|ways| placement::complaints(ways, name));
         let removed = *self.raft.removed().borrow();
         let lease_thread_late = self.lateness.borrow().status();
@@ -218,12 +218,12 @@ impl View {
     }
 
     pub(crate) fn has_lost_fork(&self) -> bool {
-        self.eligibility.borrow().conditions.find(None, Code::ForkLost).is_some()
+        self.own_report.borrow().conditions.find(None, Code::ForkLost).is_some()
     }
 
     /// If this machine lacks the member's address: a message with the remedy.
     pub(crate) fn lost_address(&self) -> Option<String> {
-        let own = self.eligibility.borrow();
+        let own = self.own_report.borrow();
         own.conditions.find(None, Code::AddressLost).map(|lost| lost.text())
     }
 
@@ -337,12 +337,12 @@ impl View {
     /// The faults and remarks from tracking, by instance and director. A follower has only its own
     /// entries; the leader has every director's.
     fn tracking(&self, state: &State) -> BTreeMap<String, BTreeMap<String, Vec<String>>> {
-        let (reports, own) = (self.governor.reports(), self.eligibility.borrow().clone());
+        let (reports, own) = (self.governor.reports(), self.own_report.borrow().clone());
         let mut all: BTreeMap<String, BTreeMap<String, Vec<String>>> = BTreeMap::new();
         for (id, member) in state.members.iter() {
-            let report: &Eligibility = match reports.get(*id) {
+            let report: &MemberReport = match reports.get(*id) {
                 _ if *id == self.node => &own,
-                Some(report) => &report.eligibility,
+                Some(report) => &report.content,
                 None => continue,
             };
             let tracking =
@@ -361,9 +361,9 @@ impl View {
         let directors = state.members.iter().filter(|(_, member)| member.role == Role::Director);
         let witness = |(id, member): (&NodeId, &'a Member)| {
             let down = if *id == self.node {
-                self.eligibility.borrow().down.clone()
+                self.own_report.borrow().down.clone()
             } else {
-                reports.get(*id).and_then(|report| report.eligibility.down.clone())
+                reports.get(*id).and_then(|report| report.content.down.clone())
             };
             DirectorReport { name: &member.name, down }
         };

@@ -30,7 +30,7 @@ impl Daemon {
         let Self { channels, settings, .. } = self;
         let (reannounce, lower_adverts) = (mpsc::channel(ADVERTS), mpsc::channel(ADVERTS));
         let server_changes = notify::server_changes();
-        let reports = self.eligibility.clone();
+        let reports = self.own_report.clone();
         tokio::spawn(after_fork::announce(self.raft.clone(), reports, reannounce.0.clone()));
         self.start_arbiter(data_dir.clone())?;
         self.start_tracking()?;
@@ -68,7 +68,7 @@ impl Daemon {
             state: self.state.clone(),
             open: channels.open.reader(),
             bound: channels.bound.reader(),
-            eligibility: self.eligibility.clone(),
+            own_report: self.own_report.clone(),
             claims: channels.claims.reader(),
             lower_adverts: lower_adverts.1,
             server_changes: server_changes.1,

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use leasehold_dataplane::fence::{Fence, Gate};
 use leasehold_dataplane::pace::Pace;
-use leasehold_model::{Eligibility, Role};
+use leasehold_model::{MemberReport, Role};
 use leasehold_node_core::lease::member::{self, Fencing};
 use leasehold_node_lease::holding::{self, Order};
 use leasehold_node_lease::{
@@ -64,7 +64,7 @@ const ORDERS: usize = 4096;
 
 /// The resources that the `start` module has opened.
 pub(super) struct Parts {
-    pub(super) first_report: Eligibility,
+    pub(super) first_report: MemberReport,
     pub(super) dialer: Arc<Dialer>,
     pub(super) directory: Directory,
     pub(super) timing: Timing,
@@ -94,7 +94,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         pin_dir: parts.fence.is_some().then(|| paths::pin_dir(&dialer.identity)),
         pace: pace(&settings, raft.state()),
         channels,
-        eligibility: report.subscribe(),
+        own_report: report.subscribe(),
         report: report.clone(),
         state: paced(raft.state()),
         reporter: Reporter::new(settings.name.clone()),
@@ -191,7 +191,7 @@ struct Daemon {
     pace: Pace,
     report: ReportSender,
     /// Subscribed before any thread starts, so that its clones miss no change.
-    eligibility: watch::Receiver<Eligibility>,
+    own_report: watch::Receiver<MemberReport>,
     state: Paced<Arc<State>>,
     orders: mpsc::Sender<Order>,
     reporter: Reporter,
@@ -240,7 +240,7 @@ impl Daemon {
             state: raft.state(),
             leadership: raft.leadership(),
             won_spare: raft.won_spare(),
-            eligibility: self.eligibility.clone(),
+            own_report: self.own_report.clone(),
             orders,
             programmed: channels.programmed.reader(),
             handed_over: channels.handed_over.reader(),
@@ -296,7 +296,7 @@ impl Daemon {
             reporter: self.reporter.clone(),
             open: self.channels.open.reader(),
             taken: self.channels.taken.reader(),
-            eligibility: self.eligibility.clone(),
+            own_report: self.own_report.clone(),
             data_dir,
             saved: Arc::default(),
         };
@@ -371,7 +371,7 @@ impl Daemon {
             outbox: self.reporter.outbox(),
             loads: channels.loads.reader(),
             vrrp: channels.vrrp.reader(),
-            eligibility: self.eligibility.clone(),
+            own_report: self.own_report.clone(),
         }
     }
 

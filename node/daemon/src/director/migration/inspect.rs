@@ -6,7 +6,7 @@ use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::checker::Health;
 use leasehold_dataplane::links;
 use leasehold_dataplane::plan::Macvlan;
-use leasehold_model::{Code, Config, Eligibility};
+use leasehold_model::{Code, Config, MemberReport};
 use leasehold_node_core::changes::migration::{CheckedConfig, Inspection};
 use leasehold_raft::state::State;
 use tokio::sync::watch;
@@ -19,7 +19,7 @@ use crate::director::{health, services};
 
 pub(crate) async fn inspect(
     current: Current,
-    reports: &watch::Receiver<Eligibility>,
+    reports: &watch::Receiver<MemberReport>,
 ) -> anyhow::Result<Inspection> {
     let Current { name, state, tracked, sources, pace, .. } = current;
     let (mut config, addresses) = (CheckedConfig::default().of(&state), Addresses::open()?);

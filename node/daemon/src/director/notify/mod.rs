@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use leasehold_dataplane::fence::boot_now;
-use leasehold_model::{Config, Eligibility, Epoch, GroupId, ServerKey, Unit};
+use leasehold_model::{Config, Epoch, GroupId, MemberReport, ServerKey, Unit};
 use leasehold_node_core::host::notify::{Facts, Held, Notifier};
 use leasehold_node_core::host::yielding::ClaimedVips;
 use leasehold_node_core::lease::member::{OpenLeases, yields};
@@ -54,7 +54,7 @@ pub(crate) struct Inputs {
     pub(crate) open: watch::Receiver<OpenLeases>,
     /// The groups that may have addresses on an interface here.
     pub(crate) bound: watch::Receiver<BTreeSet<GroupId>>,
-    pub(crate) eligibility: watch::Receiver<Eligibility>,
+    pub(crate) own_report: watch::Receiver<MemberReport>,
     /// The VIPs that another program on this machine has bound.
     pub(crate) claims: watch::Receiver<ClaimedVips>,
     /// Instances that received an advert of lower priority from outside the cluster.
@@ -93,7 +93,7 @@ pub(crate) fn spawn(inputs: Inputs) -> anyhow::Result<std::thread::JoinHandle<()
 
 /// Runs until the notifications about the daemon's stop are sent, or an input channel is closed.
 pub(crate) async fn run(mut inputs: Inputs) {
-    let first_report = inputs.eligibility.wait_for(|report| *report != Eligibility::default());
+    let first_report = inputs.own_report.wait_for(|report| *report != MemberReport::default());
     // After a timeout, carry on and treat all interfaces as down.
     let _ = tokio::time::timeout(REPORT_WITHIN, first_report).await;
     let mut thread = NotifyThread::new(inputs);
@@ -136,7 +136,7 @@ struct NotifyThread {
     /// lost lease are sent only after the lease is closed and its addresses are unbound.
     epochs: BTreeMap<GroupId, Epoch>,
     /// The report and the epochs that `notifier` has last seen.
-    notified: (Eligibility, BTreeMap<GroupId, Epoch>),
+    notified: (MemberReport, BTreeMap<GroupId, Epoch>),
     /// The virtual servers of the instances that this director never holds.
     never_served: BTreeSet<ServerKey>,
     /// Some instance has `foreign_master = yield`, so other directors' leases matter too.
@@ -187,7 +187,7 @@ impl NotifyThread {
                     if Arc::ptr_eq(&config, &self.config) && !self.follows_log() { continue }
                 }
                 Ok(()) = self.inputs.claims.changed() => {}
-                changed = self.inputs.eligibility.changed() => {
+                changed = self.inputs.own_report.changed() => {
                     if changed.is_err() { return }
                 }
                 changed = self.inputs.open.changed() => {
@@ -249,7 +249,7 @@ impl NotifyThread {
 
     /// Whether the daemon is stopping and all its notifications have been queued.
     fn is_over(&self) -> bool {
-        let stopped = self.notifier.is_stopped() && self.inputs.eligibility.borrow().stopping;
+        let stopped = self.notifier.is_stopped() && self.inputs.own_report.borrow().stopping;
         stopped && self.health_ended
     }
 
@@ -271,7 +271,7 @@ impl NotifyThread {
     /// Finds the transitions of instances and groups, and sends all their notifications.
     async fn notify_transitions(&mut self) {
         let state = self.inputs.state.borrow_and_update().clone();
-        let report = self.inputs.eligibility.borrow_and_update().clone();
+        let report = self.inputs.own_report.borrow_and_update().clone();
         let before = std::mem::replace(&mut self.config, state.config.clone());
         if !Arc::ptr_eq(&before, &self.config) {
             self.never_served = self.config.never_served_by(&self.inputs.name);

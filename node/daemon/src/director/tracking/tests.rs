@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
 
 use leasehold_model::{
-    Check, CheckKind, Code, Eligibility, FileCheck, Instance, Protocol, RealServer, Script,
+    Check, CheckKind, Code, FileCheck, Instance, MemberReport, Protocol, RealServer, Script,
     Service, TrackScript, VirtualServer, Weight,
 };
 use leasehold_raft::state::Lease;
@@ -107,7 +107,7 @@ impl World {
     /// Waits until the report for VI_1 has this priority change and fault.
     async fn expect(&self, delta: i16, fault: Option<&str>) {
         let mut seen = self.report.subscribe();
-        let fits = |report: &Eligibility| {
+        let fits = |report: &MemberReport| {
             let fault = match (fault_of(report), fault) {
                 (None, None) => true,
                 (Some(found), Some(part)) => found.contains(part),
@@ -126,7 +126,7 @@ fn set_interfaces(world: &World, up: &[&str]) {
     world.report.send(Fact::Interfaces { up, without_neighbours: BTreeSet::new() });
 }
 
-fn fault_of(report: &Eligibility) -> Option<&str> {
+fn fault_of(report: &MemberReport) -> Option<&str> {
     let mut faults = Code::TRACKING_FAULTS.into_iter();
     Some(&faults.find_map(|code| report.conditions.find(Some("VI_1"), code))?.reason)
 }
@@ -216,7 +216,7 @@ async fn a_script_that_cannot_start_is_reported_and_is_no_failure() {
     world.follow_script("chk", "exit 0", 0).script.command = "/no/such/program".to_owned();
     world.apply();
     let mut seen = world.report.subscribe();
-    let is_reported = |report: &Eligibility| {
+    let is_reported = |report: &MemberReport| {
         report.conditions.find(Some("VI_1"), Code::ScriptCannotStart).is_some()
     };
     timeout(LONG, seen.wait_for(is_reported)).await.unwrap().unwrap();

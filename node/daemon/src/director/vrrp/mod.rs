@@ -19,7 +19,7 @@ use leasehold_dataplane::links::Link;
 use leasehold_dataplane::pace::Pace;
 use leasehold_dataplane::vrrp::wire::{Command, LeaseState, Reason};
 use leasehold_dataplane::vrrp::{Arrival, Receiver, Transmitter, VrrpError};
-use leasehold_model::{BootNanos, Config, Eligibility, ForeignRouter, GroupId, NodeId};
+use leasehold_model::{BootNanos, Config, ForeignRouter, GroupId, MemberReport, NodeId};
 use leasehold_node_core::host::yielding::ClaimedVips;
 use leasehold_node_core::lease::member::OpenLeases;
 use leasehold_node_core::lease::report::Fact;
@@ -104,7 +104,7 @@ async fn pause(error: &VrrpError) {
 
 struct VrrpThread {
     inputs: Inputs,
-    reported: watch::Receiver<Eligibility>,
+    reported: watch::Receiver<MemberReport>,
     receiver: Receiver,
     transmitter: Transmitter,
     routers: Routers,
@@ -136,7 +136,7 @@ struct BuiltFrom {
 }
 
 impl BuiltFrom {
-    fn is(&self, state: &State, report: &Eligibility) -> bool {
+    fn is(&self, state: &State, report: &MemberReport) -> bool {
         self.config == state.config
             && self.groups == state.groups
             && self.interfaces_up == report.interfaces_up

@@ -62,7 +62,7 @@ impl Checked {
     }
 
     fn track(&mut self, node: NodeId, delta: i16) {
-        self.site.director(node).eligibility.priority_delta.insert("V0".to_owned(), delta);
+        self.site.director(node).report.priority_delta.insert("V0".to_owned(), delta);
     }
 
     fn holder(&self) -> NodeId {
@@ -114,7 +114,7 @@ impl Checked {
         }
         // With `unreachable`, the site is a pair.
         if self.unreachable.is_none() || node != DS3 {
-            self.site.director(node).eligibility.client_view = probes.view();
+            self.site.director(node).report.client_view = probes.view();
         }
     }
 }
@@ -139,7 +139,7 @@ fn a_turn_ends_on_a_standby_that_answers_nothing_to_the_only_other_director() {
     for repair_seconds in [0, 30] {
         let mut site = Checked::serving();
         site.drain(DS3);
-        site.site.director(DS3).eligibility.client_view = Default::default();
+        site.site.director(DS3).report.client_view = Default::default();
         (site.closed, site.unreachable) = (vec![DS1, DS2], Some(DS2));
         assert_eq!(site.run(6), [DS2]);
         site.drain(DS1);

@@ -40,7 +40,7 @@ impl Site {
     }
 
     fn impair(&mut self, node: NodeId) {
-        self.director(node).eligibility.conditions.add(
+        self.director(node).report.conditions.add(
             "V0",
             leasehold_model::Code::BalancingFailed,
             "no route",
@@ -153,14 +153,14 @@ fn a_pin_to_an_impaired_director_holds_until_it_is_undone() {
 #[test]
 fn the_leadership_goes_to_neither_end_of_a_broken_link() {
     let mut site = Site::new(1);
-    site.director(DS1).eligibility.silent_peers = [DS2].into();
+    site.director(DS1).report.silent_peers = [DS2].into();
     site.commit(Command::Pin { group: GROUP, node: DS3 });
     site.run(10 * TTL);
     let connected =
         |site: &Site| [DS1, DS2].map(|node| site.leader.standings().members[&node].is_connected);
     assert_eq!(connected(&site), [false, false]);
-    site.director(DS1).eligibility.silent_peers.clear();
-    site.director(DS1).eligibility.avoids_leading = true;
+    site.director(DS1).report.silent_peers.clear();
+    site.director(DS1).report.avoids_leading = true;
     site.run(TTL);
     assert_eq!(connected(&site), [false, true]);
     let standings = site.leader.standings();
@@ -222,7 +222,7 @@ fn a_holder_that_serves_hands_nothing_to_a_director_that_is_behind() {
 fn directors_that_back_off_learn_from_the_log_that_the_holder_is_gone() {
     let mut site = Site::new(1);
     for node in [DS2, DS3] {
-        site.director(node).eligibility.conditions.add(
+        site.director(node).report.conditions.add(
             "V0",
             leasehold_model::Code::BindFailed,
             "EACCES",
@@ -241,8 +241,8 @@ fn a_report_that_was_overtaken_is_ignored() {
     let mut site = Site::new(1);
     site.impair(DS1);
     let (sent, programmed) = (site.now.before(TICK), site.state.applied);
-    let eligibility = Box::new(site.director(DS2).eligibility.clone());
-    let healthy = MemberReport { sent, leases: vec![], programmed, eligibility };
+    let content = Box::new(site.director(DS2).report.clone());
+    let healthy = ReportMessage { sent, leases: vec![], programmed, content };
     site.leader.handle_report(0, DS1, healthy, Contact { answers: true, votes: true }, site.now);
     site.settle();
     assert_eq!(site.state.leases[&GROUP].handover, None);

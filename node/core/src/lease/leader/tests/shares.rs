@@ -12,7 +12,7 @@ const ALL: [NodeId; 3] = [DS1, DS2, DS3];
 fn sharing(routed: &[NodeId]) -> Site {
     let mut site = Site::new(1);
     for node in routed {
-        site.director(*node).eligibility.without_neighbours.insert("eth0".to_owned());
+        site.director(*node).report.without_neighbours.insert("eth0".to_owned());
     }
     let text = "[instance.V0]\nvirtual_router_id = 1\ninterface = \"eth0\"\nshared = true\n\
                 virtual_ipaddress = [\"10.0.0.1\"]\n";
@@ -55,7 +55,7 @@ impl Site {
             address: "10.9.0.1:80".parse().unwrap(),
         };
         let named = Arc::new(vip.map(|vip| (name(vip), node.to_string())).into_iter().collect());
-        self.director(node).eligibility.down = Some(Down { named, unnamed: 0 });
+        self.director(node).report.down = Some(Down { named, unnamed: 0 });
     }
 }
 
@@ -116,12 +116,12 @@ fn impaired_directors_serve_only_if_all_are() {
 #[test]
 fn an_impaired_director_stays_until_a_healthy_director_has_checked_the_same_services() {
     let mut site = sharing(&[DS1, DS2]);
-    site.director(DS2).eligibility.services_checked = Some(Revision(0));
+    site.director(DS2).report.services_checked = Some(Revision(0));
     site.run(TTL);
     site.impair(DS1);
     site.run(TTL);
     assert!(!site.director(DS1).confirmed.is_empty());
-    site.director(DS2).eligibility.services_checked = Some(site.state.revision);
+    site.director(DS2).report.services_checked = Some(site.state.revision);
     site.run(TTL);
     assert!(site.director(DS1).confirmed.is_empty());
 }
@@ -172,7 +172,7 @@ fn a_drained_director_does_not_leave_for_one_that_lags() {
     site.director(DS2).delay = Duration::from_secs(3600);
     site.drain(DS1, true);
     site.run(TTL + 3);
-    site.director(DS2).eligibility.without_neighbours.insert("eth0".to_owned());
+    site.director(DS2).report.without_neighbours.insert("eth0".to_owned());
     site.run(TTL);
     assert!(!site.director(DS1).confirmed.is_empty(), "{}", site.explanation());
 }

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, Eligibility, NodeId};
+use leasehold_model::{BootNanos, MemberReport, NodeId};
 use leasehold_node_config::document::parse_toml;
 use leasehold_raft_core::lease::{Profile, Timing};
 use leasehold_raft_core::state::{Command, Entry, State, VOTER_RENEWALS};
 
-use super::{Contact, Leader, LeaderCommand, Leases, MemberReport, Reply, Settled};
+use super::{Contact, Leader, LeaderCommand, Leases, Reply, ReportMessage, Settled};
 
 pub(crate) const DS1: NodeId = NodeId(1);
 pub(crate) const DS2: NodeId = NodeId(2);
@@ -19,7 +19,7 @@ pub(crate) const TICK: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
 pub(crate) struct Director {
-    pub(crate) eligibility: Eligibility,
+    pub(crate) report: MemberReport,
     /// How much later than the leader this director applies each entry.
     pub(crate) delay: Duration,
     applied: Arc<State>,
@@ -45,7 +45,7 @@ impl Site {
         let state = Arc::new(State { members, applied: 1, ..State::default() });
         let interfaces_up = (0..=instances / 250).map(|link| format!("eth{link}")).collect();
         let director = Director {
-            eligibility: Eligibility { interfaces_up, ..Eligibility::default() },
+            report: MemberReport { interfaces_up, ..MemberReport::default() },
             delay: Duration::ZERO,
             applied: state.clone(),
             pending: VecDeque::new(),
@@ -105,9 +105,9 @@ impl Site {
                 None => leases.push((*group, lease.epoch)),
             }
         }
-        let eligibility = Box::new(director.eligibility.clone());
+        let content = Box::new(director.report.clone());
         let renewal =
-            MemberReport { sent: now, leases, programmed: director.applied.applied, eligibility };
+            ReportMessage { sent: now, leases, programmed: director.applied.applied, content };
         self.leader.handle_report(
             node.0,
             node,

@@ -57,11 +57,11 @@ fn a_new_leader_ends_no_lease_before_it_has_applied_a_longer_ttl_in_its_log() {
 fn a_renewal_without_leases_reuses_a_recent_quorum_round() {
     let Site { mut leader, now, state, .. } = Site::new(1);
     let mut needs_round = |now| {
-        let renewal = MemberReport {
+        let renewal = ReportMessage {
             sent: now,
             leases: vec![],
             programmed: state.applied,
-            eligibility: Box::default(),
+            content: Box::default(),
         };
         leader.handle_report(1, DS2, renewal, Contact { answers: true, votes: true }, now);
         let commands: Vec<_> = std::iter::from_fn(|| leader.poll_command()).collect();

@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, Eligibility, GroupId, NodeId};
+use leasehold_model::{BootNanos, GroupId, MemberReport, NodeId};
 use leasehold_node_config::document::parse_toml;
 use leasehold_raft_core::lease::{Profile, Timing};
 use leasehold_raft_core::state::{Command, Entry, FORMAT, State};
 
-use crate::lease::leader::{Contact, Leader, LeaderCommand, MemberReport, Reply, Reports, Settled};
+use crate::lease::leader::{
+    Contact, Leader, LeaderCommand, Reply, ReportMessage, Reports, Settled,
+};
 use crate::lease::member::{Fenced, Fencing, KernelCommand, Member, MemberCommand, Settings};
 
 pub(super) const DS1: NodeId = NodeId(1);
@@ -146,8 +148,8 @@ impl Cluster {
                 }
                 MemberCommand::Report { sent, leases, programmed } if has_raft => {
                     self.reports_sent += 1;
-                    let eligibility = Box::new(healthy());
-                    let report = MemberReport { sent, leases, programmed, eligibility };
+                    let content = Box::new(healthy());
+                    let report = ReportMessage { sent, leases, programmed, content };
                     self.leader.handle_report(
                         0,
                         node,
@@ -195,6 +197,6 @@ fn start(node: NodeId, incarnation: u64, now: BootNanos) -> Member {
     member
 }
 
-pub(super) fn healthy() -> Eligibility {
-    Eligibility { interfaces_up: ["eth0".to_owned()].into(), ..Eligibility::default() }
+pub(super) fn healthy() -> MemberReport {
+    MemberReport { interfaces_up: ["eth0".to_owned()].into(), ..MemberReport::default() }
 }

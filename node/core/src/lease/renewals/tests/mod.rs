@@ -3,7 +3,7 @@
 mod cluster;
 mod paths;
 
-use leasehold_model::{Cause, Code, Eligibility};
+use leasehold_model::{Cause, Code, MemberReport};
 use leasehold_raft_core::lease::Profile;
 use leasehold_raft_core::state::{Command, TimingSource};
 
@@ -14,7 +14,7 @@ use cluster::{Cluster, DS1, DS2, DS3, GROUP, TTL_MS, healthy};
 const MARGINS_MS: u32 = 32;
 
 impl Cluster {
-    fn report(&mut self, node: NodeId, report: Eligibility) {
+    fn report(&mut self, node: NodeId, report: MemberReport) {
         self.members.get_mut(&node).unwrap().handle_report(report, self.now);
     }
 
@@ -129,14 +129,14 @@ fn a_release_that_cannot_reach_the_leader_ends_in_a_revocation() {
 
 #[test]
 fn a_holder_that_reaches_no_leader_is_replaced_once_it_serves_worse() {
-    let without_link = Eligibility::default();
+    let without_link = MemberReport::default();
     let mut impaired = healthy();
     impaired.conditions.add("web", Code::BalancingFailed, "no route");
     for (report, outage_ms) in [(without_link, TTL_MS + MARGINS_MS), (impaired, MARGINS_MS)] {
         let mut cluster = Cluster::serving();
         cluster.without_raft.insert(DS1);
         let other_link =
-            Eligibility { interfaces_up: ["eth0".into(), "eth9".into()].into(), ..healthy() };
+            MemberReport { interfaces_up: ["eth0".into(), "eth9".into()].into(), ..healthy() };
         cluster.report(DS1, other_link);
         cluster.assert_undisturbed();
         cluster.report(DS1, report);

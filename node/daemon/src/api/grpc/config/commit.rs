@@ -160,7 +160,7 @@ impl ConfigService {
     /// change.
     pub(super) fn prepare_response(&self, config: &Config) -> Result<ApplyResponse, Status> {
         let (state, reports) = (self.state(), self.view.governor.reports());
-        let report = |node| reports.get(node).map(|report| &report.eligibility);
+        let report = |node| reports.get(node).map(|report| &report.content);
         if let Some(why) = disk_space::refuse(&state, report) {
             return Err(Status::resource_exhausted(why));
         }

@@ -144,7 +144,7 @@ impl ConfigService {
             ensure!(Instant::now() < until, "its checks have no results yet");
             sleep(POLL_INTERVAL).await;
         }
-        Box::pin(inspect(self.current_results(), &self.view.eligibility)).await
+        Box::pin(inspect(self.current_results(), &self.view.own_report)).await
     }
 
     /// Whether the running checks have results for the entry `applied`, so that the takeover will not
@@ -152,7 +152,7 @@ impl ConfigService {
     fn has_checked(&self, applied: u64) -> bool {
         let state = self.state();
         let items = tracked_items(&CheckedConfig::default().of(&state), &self.view.name);
-        let report = self.view.eligibility.borrow().clone();
+        let report = self.view.own_report.borrow().clone();
         state.applied >= applied
             && self.tracked.borrow().are_complete(&items)
             && report.tracked >= Some(state.revision)

@@ -131,7 +131,7 @@ impl ConfigService {
     async fn wait_for_tracking(&self, revision: Revision) {
         let is_pending = || {
             let (state, reports) = (self.state(), self.view.governor.reports());
-            let tracked = |node: &NodeId| reports.get(*node)?.eligibility.tracked;
+            let tracked = |node: &NodeId| reports.get(*node)?.content.tracked;
             state.members.keys().filter_map(tracked).any(|tracked| tracked < revision)
         };
         let until = Instant::now() + CHECKED_WITHIN;

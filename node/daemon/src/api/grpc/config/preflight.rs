@@ -141,7 +141,7 @@ impl ConfigService {
         Current {
             name: self.view.name.clone(),
             state: self.state(),
-            report: self.view.eligibility.borrow().clone(),
+            report: self.view.own_report.borrow().clone(),
             tracked: self.tracked.borrow().clone(),
             health: self.view.health.borrow().clone(),
             sources: self.sources.clone(),

@@ -71,7 +71,7 @@ impl ConfigService {
             wait_for_reports(&self.view).await;
         }
         let (state, reports) = (self.state(), self.view.governor.reports());
-        let report = |node| reports.get(node).map(|report| &report.eligibility);
+        let report = |node| reports.get(node).map(|report| &report.content);
         let by_kernel = needs_ipvs.then(|| backends::refuse(config, &state, &reports)).flatten();
         by_kernel.or_else(|| interfaces::refuse_shared(config, &state, report))
     }
@@ -84,7 +84,7 @@ impl ConfigService {
             document::check_directors(config, &names).iter().map(ToString::to_string).collect();
         warnings.extend(overrides::ended(config, &state.overrides));
         let reports = self.view.governor.reports();
-        let report = |node| reports.get(node).map(|report| &report.eligibility);
+        let report = |node| reports.get(node).map(|report| &report.content);
         match migration::condition(&state) {
             Some(found) => warnings.push(format!("{}; {}", found.reason, found.code.remedy())),
             None => warnings.extend(addresses::warn(config, &state, report)),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_dataplane::checker;
-use leasehold_model::{BootNanos, Cause, Config, Eligibility, Epoch, GroupId, Instance, Notify};
+use leasehold_model::{BootNanos, Cause, Config, Epoch, GroupId, Instance, MemberReport, Notify};
 use leasehold_node_core::lease::member::{OpenLease, OpenLeases};
 use leasehold_raft::state::{Lease, State};
 use tokio::sync::{mpsc, watch};
@@ -26,7 +26,7 @@ struct Daemon {
     state: watch::Sender<Arc<State>>,
     open: watch::Sender<OpenLeases>,
     bound: watch::Sender<BTreeSet<GroupId>>,
-    eligibility: watch::Sender<Eligibility>,
+    own_report: watch::Sender<MemberReport>,
     lower_adverts: mpsc::Sender<String>,
     server_changes: ServerChangeSender,
     task: JoinHandle<()>,
@@ -37,7 +37,7 @@ impl Daemon {
         let (state, states) = watch::channel(Arc::new(state(config)));
         let (open, opened) = watch::channel(OpenLeases::new());
         let (bound, still_bound) = watch::channel(BTreeSet::new());
-        let (eligibility, reports) = watch::channel(Eligibility::default());
+        let (own_report, reports) = watch::channel(MemberReport::default());
         let (lower_adverts, heard) = mpsc::channel(8);
         let (line, server_changes) = server_changes();
         let inputs = Inputs {
@@ -49,17 +49,17 @@ impl Daemon {
             state: paced(states),
             open: opened,
             bound: still_bound,
-            eligibility: reports,
+            own_report: reports,
             claims: watch::channel(Default::default()).1,
             lower_adverts: heard,
             server_changes,
         };
         let task = tokio::spawn(run(inputs));
-        Self { state, open, bound, eligibility, lower_adverts, server_changes: line, task }
+        Self { state, open, bound, own_report, lower_adverts, server_changes: line, task }
     }
 
     fn report(&self, interfaces: &[&str]) {
-        self.eligibility.send_modify(|report| {
+        self.own_report.send_modify(|report| {
             report.interfaces_up = interfaces.iter().map(ToString::to_string).collect();
         });
     }
@@ -125,7 +125,7 @@ async fn every_transition_is_notified_from_start_to_stop() {
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" FAULT 100");
     daemon.report(&["eth0"]);
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" BACKUP 100");
-    daemon.eligibility.send_modify(|report| report.stopping = true);
+    daemon.own_report.send_modify(|report| report.stopping = true);
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" STOP 100");
     daemon.ended().await;
 }
@@ -141,12 +141,12 @@ async fn a_stop_is_notified_even_if_the_lease_thread_just_ends() {
     for state in ["BACKUP", "MASTER"] {
         assert_eq!(next(&mut lines).await, format!("INSTANCE \"web\" {state} 100"));
     }
-    daemon.eligibility.send_modify(|report| report.stopping = true);
-    let Daemon { open, task, state, bound, eligibility, lower_adverts, server_changes } = daemon;
+    daemon.own_report.send_modify(|report| report.stopping = true);
+    let Daemon { open, task, state, bound, own_report, lower_adverts, server_changes } = daemon;
     drop((open, server_changes));
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" STOP 100");
     timeout(LONG, task).await.expect("the thread must end").unwrap();
-    drop((state, bound, eligibility, lower_adverts));
+    drop((state, bound, own_report, lower_adverts));
 }
 
 #[tokio::test]
@@ -168,7 +168,7 @@ async fn a_lost_lease_is_notified_once_its_addresses_are_unbound() {
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" MASTER_RX_LOWER_PRI 100");
     daemon.bound.send_replace(BTreeSet::new());
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" BACKUP 100");
-    daemon.eligibility.send_modify(|report| report.stopping = true);
+    daemon.own_report.send_modify(|report| report.stopping = true);
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" STOP 100");
     daemon.ended().await;
 }
@@ -187,7 +187,7 @@ async fn a_stop_waits_a_limited_time_for_its_scripts() {
     let daemon = Daemon::start(config(&path, notify));
     daemon.report(&["eth0"]);
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" BACKUP 100");
-    daemon.eligibility.send_modify(|report| report.stopping = true);
+    daemon.own_report.send_modify(|report| report.stopping = true);
     let mut received = [next(&mut lines).await, next(&mut lines).await];
     received.sort();
     assert_eq!(received, ["INSTANCE \"web\" STOP 100", "stopped"]);
@@ -217,7 +217,7 @@ async fn a_change_of_the_configuration_is_followed() {
     daemon.state.send_replace(Arc::new(state(without)));
     assert_eq!(next(&mut new_lines).await, "INSTANCE \"web\" DELETED 100");
     assert_eq!(next(&mut lines).await, "DELETED");
-    daemon.eligibility.send_modify(|report| report.stopping = true);
+    daemon.own_report.send_modify(|report| report.stopping = true);
     daemon.ended().await;
 }
 
@@ -237,7 +237,7 @@ async fn server_changes_reach_a_new_pipe_and_are_delivered_during_a_stop() {
     received.sort();
     let real = "RS [10.0.0.1]:tcp:80 [192.168.1.100]:tcp:80 DOWN";
     assert_eq!(received, ["INSTANCE \"web\" BACKUP 100", real]);
-    daemon.eligibility.send_modify(|report| report.stopping = true);
+    daemon.own_report.send_modify(|report| report.stopping = true);
     assert_eq!(next(&mut lines).await, "INSTANCE \"web\" STOP 100");
     daemon.server_changes.push(change(1, true));
     assert_eq!(next(&mut lines).await, real.replace("DOWN", "UP"), "after the stop notice");

@@ -4,7 +4,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use leasehold_model::{Config, Eligibility, Instance, NodeId};
+use leasehold_model::{Config, Instance, MemberReport, NodeId};
 use leasehold_node_core::lease::member::yields;
 use leasehold_raft::state::State;
 use tokio::net::lookup_host;
@@ -63,7 +63,7 @@ pub(crate) fn refuse_member(config: &Config, address: &str) -> Option<String> {
 pub(crate) fn warn<'a>(
     config: &Config,
     state: &State,
-    report: impl Fn(NodeId) -> Option<&'a Eligibility>,
+    report: impl Fn(NodeId) -> Option<&'a MemberReport>,
 ) -> Vec<String> {
     let homes = config.vip_index();
     let reports = state.members.iter().filter_map(|(node, member)| Some((member, report(*node)?)));
@@ -133,9 +133,9 @@ pub(crate) mod tests {
 
     #[test]
     fn a_machines_other_address_causes_a_warning() {
-        let report = Eligibility {
+        let report = MemberReport {
             own_addresses: [IpAddr::from([192, 0, 2, 12])].into(),
-            ..Eligibility::default()
+            ..MemberReport::default()
         };
         let state = state("198.51.100.12:7400");
         let warned = |vip| warn(&config(vip), &state, |_| Some(&report));

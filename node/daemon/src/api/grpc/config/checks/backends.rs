@@ -26,7 +26,7 @@ pub(crate) fn refuse(config: &Config, state: &State, reports: &Reports) -> Optio
     let without = state.members.iter().find(|(node, member)| {
         let report = reports.get(**node);
         member.role == Role::Director
-            && report.is_some_and(|report| report.eligibility.ipvs == Some(false))
+            && report.is_some_and(|report| report.content.ipvs == Some(false))
     });
     let (_, member) = without?;
     Some(match unsupported_by_nftables(config) {

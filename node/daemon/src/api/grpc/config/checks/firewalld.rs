@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use leasehold_dataplane::firewall::FirewalldEffect;
-use leasehold_model::{Config, Eligibility, NodeId};
+use leasehold_model::{Config, MemberReport, NodeId};
 use leasehold_raft::state::State;
 
 pub(crate) fn warn<'a>(
     config: &Config,
     state: &State,
-    report: impl Fn(NodeId) -> Option<&'a Eligibility>,
+    report: impl Fn(NodeId) -> Option<&'a MemberReport>,
 ) -> Vec<String> {
     let mut directors: BTreeMap<FirewalldEffect, Vec<&str>> = BTreeMap::new();
     for (&node, member) in state.members.iter() {

@@ -1,6 +1,6 @@
 //! Compares the interfaces of a configuration with those that the directors report.
 
-use leasehold_model::{Config, Eligibility, Instance, NodeId, Role};
+use leasehold_model::{Config, Instance, MemberReport, NodeId, Role};
 use leasehold_node_core::changes::plan::missing_interfaces;
 use leasehold_node_core::placement::{shared_on_link, wire_of};
 use leasehold_raft::state::State;
@@ -10,7 +10,7 @@ use leasehold_raft::state::State;
 pub(crate) fn warn<'a>(
     config: &'a Config,
     state: &'a State,
-    report: impl Fn(NodeId) -> Option<&'a Eligibility>,
+    report: impl Fn(NodeId) -> Option<&'a MemberReport>,
 ) -> Vec<String> {
     let directors = state.members.iter().filter(|(_, member)| member.role == Role::Director);
     let reported: Vec<_> = directors
@@ -24,13 +24,13 @@ pub(crate) fn warn<'a>(
 pub(crate) fn refuse_shared<'a>(
     config: &Config,
     state: &State,
-    report: impl Fn(NodeId) -> Option<&'a Eligibility>,
+    report: impl Fn(NodeId) -> Option<&'a MemberReport>,
 ) -> Option<String> {
     let directors = || state.members.iter().filter(|(_, member)| member.role == Role::Director);
     let why = |(name, instance): (&String, &Instance)| {
         // An empty list comes from an older version that omits this field. A newer director always
         // lists `lo`.
-        let has_field = |eligibility: &&Eligibility| !eligibility.without_neighbours.is_empty();
+        let has_field = |report: &&MemberReport| !report.without_neighbours.is_empty();
         let interfaces = directors().map(|(node, member)| {
             wire_of(instance, &member.name, report(*node).filter(has_field)?)
         });

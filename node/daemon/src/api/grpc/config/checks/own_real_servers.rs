@@ -1,6 +1,6 @@
 //! Tells the operator which real servers get NAT in place of DR or TUN, because they are directors.
 
-use leasehold_model::{Config, Eligibility, NodeId};
+use leasehold_model::{Config, MemberReport, NodeId};
 use leasehold_raft::state::{Command, State};
 
 const WITH_NAT: &str =
@@ -11,7 +11,7 @@ const WITH_SYNC: &str =
 pub(crate) fn warn<'a>(
     config: &Config,
     state: &State,
-    report: impl Fn(NodeId) -> Option<&'a Eligibility>,
+    report: impl Fn(NodeId) -> Option<&'a MemberReport>,
 ) -> Vec<String> {
     let members = state.members.iter().filter(|_| state.has_several_directors());
     let warnings = members.filter_map(|(&node, member)| {

@@ -1,7 +1,7 @@
 //! After a change, warns of what the directors found when they checked it: VIPs that another
 //! cluster serves, and virtual servers that can't be served.
 
-use leasehold_model::{Code, Config, Eligibility, Revision};
+use leasehold_model::{Code, Config, MemberReport, Revision};
 use leasehold_node_core::observability::cluster_health::{Collector, ListedCondition};
 use leasehold_node_core::placement::timers::CHECKED_WITHIN;
 use leasehold_node_core::placement::vips_in_use;
@@ -27,7 +27,7 @@ impl Awaited {
         Self { other_clusters: before.instances != after.instances, services }
     }
 
-    fn is_pending(self, report: &Eligibility, revision: Revision) -> bool {
+    fn is_pending(self, report: &MemberReport, revision: Revision) -> bool {
         (self.other_clusters && report.probes_other_clusters(revision))
             || (self.services && report.services_checked.is_some_and(|checked| checked < revision))
     }
@@ -43,7 +43,7 @@ impl ConfigService {
         loop {
             let (state, reports) = (self.state(), self.view.governor.reports());
             let reports = state.members.iter().filter_map(|(node, member)| {
-                Some((member.name.as_str(), &reports.get(*node)?.eligibility))
+                Some((member.name.as_str(), &reports.get(*node)?.content))
             });
             let is_pending = reports.clone().any(|(_, own)| awaited.is_pending(own, revision));
             if !is_pending || Instant::now() >= until {
@@ -58,7 +58,7 @@ impl ConfigService {
 }
 
 fn failed_services<'a>(
-    reports: impl Iterator<Item = (&'a str, &'a Eligibility)>,
+    reports: impl Iterator<Item = (&'a str, &'a MemberReport)>,
     revision: Revision,
 ) -> Vec<ListedCondition> {
     let mut found = Collector::default();
