@@ -17,7 +17,7 @@ use crate::maps::{self, reading, writing};
 use crate::{FenceError, sys};
 
 /// A lease's number in the fence. A slot is never reused for another lease.
-pub type Slot = u32;
+pub type FenceSlot = u32;
 
 /// A handle on the maps of one fence.
 pub struct Gate {
@@ -69,7 +69,7 @@ impl Gate {
     ///
     /// # Errors
     /// If the kernel refuses the write. The slot then keeps its previous deadline.
-    pub fn open_until(&mut self, slot: Slot, deadline_ns: u64) -> Result<(), FenceError> {
+    pub fn open_until(&mut self, slot: FenceSlot, deadline_ns: u64) -> Result<(), FenceError> {
         self.deadlines.insert(slot, deadline_ns, 0).map_err(writing(DEADLINES))
     }
 
@@ -77,7 +77,7 @@ impl Gate {
     ///
     /// # Errors
     /// If the kernel refuses a write. The later slots then keep their previous deadlines.
-    pub fn open_each(&mut self, deadlines_ns: &[(Slot, u64)]) -> Result<(), FenceError> {
+    pub fn open_each(&mut self, deadlines_ns: &[(FenceSlot, u64)]) -> Result<(), FenceError> {
         // A vendor's kernel may lack batches. Single writes also give the error of a failed batch.
         sys::update_batch(self.deadlines.map().fd().as_fd(), deadlines_ns).or_else(|_| {
             deadlines_ns.iter().try_for_each(|(slot, deadline)| self.open_until(*slot, *deadline))
@@ -88,7 +88,7 @@ impl Gate {
     ///
     /// # Errors
     /// If the kernel refuses the write.
-    pub fn close(&mut self, slot: Slot) -> Result<(), FenceError> {
+    pub fn close(&mut self, slot: FenceSlot) -> Result<(), FenceError> {
         maps::remove(&mut self.deadlines, DEADLINES, &slot)
     }
 
@@ -104,7 +104,7 @@ impl Gate {
     ///
     /// # Errors
     /// If the kernel refuses the read.
-    pub fn deadline(&self, slot: Slot) -> Result<Option<u64>, FenceError> {
+    pub fn deadline(&self, slot: FenceSlot) -> Result<Option<u64>, FenceError> {
         match self.deadlines.get(&slot, 0) {
             Ok(deadline) => Ok(Some(deadline)),
             Err(MapError::KeyNotFound) => Ok(None),
@@ -116,7 +116,7 @@ impl Gate {
     ///
     /// # Errors
     /// If the kernel refuses the read.
-    pub fn vips(&self) -> Result<BTreeMap<Vip, Slot>, FenceError> {
+    pub fn vips(&self) -> Result<BTreeMap<Vip, FenceSlot>, FenceError> {
         self.vips
             .iter()
             .map(|entry| entry.map(|(key, slot)| (layout::vip(key), slot)))
@@ -128,7 +128,7 @@ impl Gate {
     ///
     /// # Errors
     /// If the kernel refuses the read.
-    pub fn slot_of(&self, vip: Vip) -> Result<Option<Slot>, FenceError> {
+    pub fn slot_of(&self, vip: Vip) -> Result<Option<FenceSlot>, FenceError> {
         match self.vips.get(&layout::key(vip), 0) {
             Err(MapError::KeyNotFound) => Ok(None),
             found => found.map(Some).map_err(reading(VIPS)),
@@ -142,12 +142,12 @@ impl Gate {
     ///
     /// # Errors
     /// If there are more than [`MAX_VIPS`](crate::MAX_VIPS) VIPs, or the kernel refuses a write.
-    pub fn set_vips(&mut self, wanted: &BTreeMap<Vip, Slot>) -> Result<(), FenceError> {
+    pub fn set_vips(&mut self, wanted: &BTreeMap<Vip, FenceSlot>) -> Result<(), FenceError> {
         if wanted.len() > layout::MAX_VIPS {
             return Err(FenceError::TooManyVips { wanted: wanted.len() });
         }
         let actual = self.vips()?;
-        let keyed = |vips: &BTreeMap<Vip, Slot>| {
+        let keyed = |vips: &BTreeMap<Vip, FenceSlot>| {
             vips.iter().map(|(vip, slot)| (layout::key(*vip), *slot)).collect()
         };
         maps::reconcile(&mut self.vips, VIPS, &keyed(&actual), &keyed(wanted))?;

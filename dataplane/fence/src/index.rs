@@ -9,7 +9,7 @@ use std::path::Path;
 use aya::maps::{Array, HashMap, MapData};
 
 use crate::FenceError;
-use crate::gate::Slot;
+use crate::gate::FenceSlot;
 use crate::layout::{self, Key, PREFILTER, Prefilter, SHORT_KEYS, ShortKeyValue, Vip};
 use crate::maps::{self, reading, writing};
 
@@ -30,7 +30,7 @@ impl Index {
 
     /// Rebuilds the index from `vips`. The old index may be stale: earlier releases do not update
     /// it.
-    pub(crate) fn rebuild(&mut self, vips: &BTreeMap<Vip, Slot>) -> Result<(), FenceError> {
+    pub(crate) fn rebuild(&mut self, vips: &BTreeMap<Vip, FenceSlot>) -> Result<(), FenceError> {
         let actual = self.short_keys.iter().collect::<Result<_, _>>();
         self.write(&actual.map_err(reading(SHORT_KEYS))?, &short_keys(vips))
     }
@@ -38,8 +38,8 @@ impl Index {
     /// Updates the index after the set of VIPs changed from `before` to `after`.
     pub(crate) fn update(
         &mut self,
-        before: &BTreeMap<Vip, Slot>,
-        after: &BTreeMap<Vip, Slot>,
+        before: &BTreeMap<Vip, FenceSlot>,
+        after: &BTreeMap<Vip, FenceSlot>,
     ) -> Result<(), FenceError> {
         self.write(&short_keys(before), &short_keys(after))
     }
@@ -52,7 +52,7 @@ impl Index {
     }
 }
 
-fn short_keys(vips: &BTreeMap<Vip, Slot>) -> ShortKeys {
+fn short_keys(vips: &BTreeMap<Vip, FenceSlot>) -> ShortKeys {
     let mut entries = ShortKeys::new();
     for (vip, slot) in vips {
         let [first, zone, third, last] = words(layout::key(*vip));

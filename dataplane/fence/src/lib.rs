@@ -37,7 +37,7 @@ pub use capability::{Capability, MissingCapabilities};
 pub use clock::boot_now_ns;
 pub use error::FenceError;
 pub use fence::{Attached, Displaced, Fence};
-pub use gate::{Drops, DropsOf, Gate, Slot};
+pub use gate::{Drops, DropsOf, FenceSlot, Gate};
 pub use layout::{MAX_SLOTS, MAX_VIPS, Vip};
 pub use position::Side;
 pub use transit::{Transit, VipInterface};

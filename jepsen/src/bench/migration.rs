@@ -348,7 +348,7 @@ fn leasehold(directors: usize) -> String {
 mod tests {
     use std::collections::BTreeMap;
 
-    use leasehold_lab::observer::observation::{Claim, Record};
+    use leasehold_lab::observer::observation::{Announcement, Record};
 
     use super::*;
 
@@ -363,7 +363,7 @@ mod tests {
             received_ns: at * MS,
             mac,
         };
-        let claim = |&(at, mac): &(u64, Mac)| Claim { received_ns: at * MS, mac };
+        let claim = |&(at, mac): &(u64, Mac)| Announcement { received_ns: at * MS, mac };
         let record = Record {
             sent_ns: Vec::new(),
             replies: answers.iter().map(answer).collect(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use leasehold_lab::observer::observation::{Claim, Reply};
+use leasehold_lab::observer::observation::{Announcement, Reply};
 use leasehold_lab::{Carried, Frame, Observation};
 use serde::{Deserialize, Serialize};
 
@@ -148,7 +148,8 @@ impl Observations {
                 self.seen(medium, by).records.entry(vip).or_default().replies.extend(answers);
             }
             Line::Claimed { by, medium, vip, mac, times_ns } => {
-                let claims = times_ns.into_iter().map(|received_ns| Claim { received_ns, mac });
+                let claims =
+                    times_ns.into_iter().map(|received_ns| Announcement { received_ns, mac });
                 self.seen(medium, by).records.entry(vip).or_default().claims.extend(claims);
             }
             Line::Sent { by, medium, vip, mac, carried, times_ns } => {

@@ -4,7 +4,7 @@
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
-use leasehold_lab::observer::observation::{Claim, Record, Reply};
+use leasehold_lab::observer::observation::{Announcement, Record, Reply};
 use leasehold_lab::{Carried, Frame, Mac, Observation};
 
 use super::*;
@@ -152,8 +152,8 @@ fn observations_round_trip() {
         sent_ns: (0..900).map(|at| at * 10).collect(),
         replies: many.chain([answer(7_000, 2), answer(7_010, 1)]).collect(),
         claims: vec![
-            Claim { received_ns: 6_999, mac: mac(2) },
-            Claim { received_ns: 7_001, mac: mac(1) },
+            Announcement { received_ns: 6_999, mac: mac(2) },
+            Announcement { received_ns: 7_001, mac: mac(1) },
         ],
         frames: (1..)
             .zip([Carried::Udp(7), Carried::Arp, Carried::Tcp(8), Carried::Other(58)])

@@ -154,7 +154,7 @@ impl Directory {
 
     /// Listens on the control socket of a directory that is to hold a node.
     pub fn listen_while_empty(dir: &Path) -> Result<UnixListener, Error> {
-        let _claim = Claim::take(dir)?;
+        let _claim = NewDirectory::take(dir)?;
         listen_on_socket(dir)
     }
 
@@ -341,12 +341,12 @@ fn read(dir: &Path) -> Result<(Settings, Identity), Error> {
 
 /// A locked directory in which a node is being created. Writing the settings completes it.
 #[derive(Debug)]
-pub(super) struct Claim {
+pub(super) struct NewDirectory {
     path: PathBuf,
     lock: Lock,
 }
 
-impl Claim {
+impl NewDirectory {
     /// Locks a directory that is absent, empty, or left over from an unfinished attempt.
     pub(super) fn take(dir: &Path) -> Result<Self, Error> {
         refuse_occupied(dir)?;

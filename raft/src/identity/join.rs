@@ -8,7 +8,7 @@ use rcgen::KeyPair;
 use serde_json::Value;
 use tonic::transport::Endpoint;
 
-use super::directory::{CA, CA_KEY, CERTIFICATE, Claim, KEY};
+use super::directory::{CA, CA_KEY, CERTIFICATE, KEY, NewDirectory};
 use super::settings::{Addresses, check_address, check_name};
 use super::{
     Authority, Directory, Error, Fingerprint, Identity, KnownPeer, NodeRights, Settings,
@@ -34,22 +34,22 @@ pub fn found(
     let addresses = addresses.into();
     addresses.check()?;
     let (cluster, node) = (names::new_cluster(), NodeId(1));
-    let claim = Claim::take(dir)?;
+    let new_directory = NewDirectory::take(dir)?;
     let authority = Authority::found(&cluster)?;
     let key = authority::new_key()?;
-    claim.write(CA, authority.certificate_pem())?;
-    claim.write(CA_KEY, &authority.key_pem())?;
-    claim.write(KEY, &key.serialize_pem())?;
-    claim.write(CERTIFICATE, &authority.node_certificate(&key, node, NodeRights::Full)?)?;
+    new_directory.write(CA, authority.certificate_pem())?;
+    new_directory.write(CA_KEY, &authority.key_pem())?;
+    new_directory.write(KEY, &key.serialize_pem())?;
+    new_directory.write(CERTIFICATE, &authority.node_certificate(&key, node, NodeRights::Full)?)?;
     let settings = Settings::new(&cluster, node, name, Role::Director, addresses);
-    let directory = claim.finish(&Settings { timing, ..settings })?;
+    let directory = new_directory.finish(&Settings { timing, ..settings })?;
     Ok(Founded { cluster, node, directory })
 }
 
 /// A join in progress: the directory is locked and writable, and the node's key has been generated.
 #[derive(Debug)]
 pub struct PendingJoin {
-    claim: Claim,
+    new_directory: NewDirectory,
     name: String,
     addresses: Addresses,
     token: Token,
@@ -67,10 +67,10 @@ pub fn prepare_join(
     check_name(name)?;
     let addresses = addresses.into();
     addresses.check()?;
-    let claim = Claim::take(dir)?;
+    let new_directory = NewDirectory::take(dir)?;
     let (key, request) = authority::key_and_request()?;
-    claim.write(KEY, &key.serialize_pem())?;
-    Ok(PendingJoin { claim, name: name.to_owned(), addresses, token, key, request })
+    new_directory.write(KEY, &key.serialize_pem())?;
+    Ok(PendingJoin { new_directory, name: name.to_owned(), addresses, token, key, request })
 }
 
 impl PendingJoin {
@@ -122,7 +122,7 @@ pub fn answer_join(
 /// Verifies the cluster's response against the token, and saves the response in the data directory.
 pub fn complete_join(pending: PendingJoin, answer: JoinResponse) -> Result<Directory, Error> {
     let unusable = |why: &str| Error::JoinAnswer(why.to_owned());
-    let PendingJoin { claim, name, addresses, token, key, .. } = pending;
+    let PendingJoin { new_directory, name, addresses, token, key, .. } = pending;
     let (node, cluster) = (NodeId(answer.node), answer.cluster);
     if !names::is_cluster(&cluster) || node == NodeId(0) {
         return Err(unusable("its cluster id or node id is malformed"));
@@ -152,12 +152,12 @@ pub fn complete_join(pending: PendingJoin, answer: JoinResponse) -> Result<Direc
 
     let unrecorded =
         |source| Error::Unrecorded { node, name: name.clone(), source: Box::new(source) };
-    claim.write(CA, &answer.ca_pem).map_err(unrecorded)?;
-    claim.write(CERTIFICATE, &answer.certificate_pem).map_err(unrecorded)?;
+    new_directory.write(CA, &answer.ca_pem).map_err(unrecorded)?;
+    new_directory.write(CERTIFICATE, &answer.certificate_pem).map_err(unrecorded)?;
     if let Some(key) = &ca_key {
-        claim.write(CA_KEY, key).map_err(unrecorded)?;
+        new_directory.write(CA_KEY, key).map_err(unrecorded)?;
     }
     let settings =
         Settings { timing, peers, ..Settings::new(&cluster, node, &name, role, addresses) };
-    claim.finish(&settings).map_err(unrecorded)
+    new_directory.finish(&settings).map_err(unrecorded)
 }

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::Settings;
 use super::frame::{ClaimFrame, arp_request, solicitation};
-use super::observation::{Claim, Reply};
+use super::observation::{Announcement, Reply};
 use super::prober::{Event, Medium};
 use super::wire::Wire;
 use crate::{Result, now_ns};
@@ -59,7 +59,7 @@ impl Medium for Neighbours {
             let probe = asker.and_then(|sender| self.sent_ns.get(&(address, sender)));
             let event = match probe {
                 Some(sent_ns) => Event::Replied(Reply { sent_ns: *sent_ns, received_ns, mac }),
-                None => Event::Claimed(Claim { received_ns, mac }),
+                None => Event::Claimed(Announcement { received_ns, mac }),
             };
             events.push((address, event));
         }

@@ -28,7 +28,7 @@ pub struct Reply {
 
 /// An unsolicited announcement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Claim {
+pub struct Announcement {
     /// When the kernel received the announcement.
     pub received_ns: u64,
     /// The announced MAC address.
@@ -43,7 +43,7 @@ pub struct Record {
     /// The replies, in order of arrival.
     pub replies: Vec<Reply>,
     /// Gratuitous ARPs and unsolicited advertisements.
-    pub claims: Vec<Claim>,
+    pub claims: Vec<Announcement>,
     /// The frames that directors sent from the address, in order of arrival. Empty without a tap.
     pub frames: Vec<Frame>,
 }
@@ -218,9 +218,9 @@ impl Observation {
     }
 
     /// Announcements that one director sent during another director's [`ReplyRun`].
-    pub fn stray_claims(&self, vip: IpAddr) -> Vec<Claim> {
+    pub fn stray_claims(&self, vip: IpAddr) -> Vec<Announcement> {
         let reigns = self.reply_runs(vip);
-        let strays = |claim: &&Claim| {
+        let strays = |claim: &&Announcement| {
             reigns.iter().any(|run| {
                 run.mac != claim.mac
                     && run.first_ns < claim.received_ns

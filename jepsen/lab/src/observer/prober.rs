@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use nix::sys::time::TimeSpec;
 use nix::time::{ClockId, ClockNanosleepFlags, clock_nanosleep};
 
-use super::observation::{Claim, Observation, Reply};
+use super::observation::{Announcement, Observation, Reply};
 use super::{Settings, Shared};
 use crate::{Result, now_ns};
 
@@ -27,7 +27,7 @@ pub(super) trait Medium: 'static {
 pub(super) enum Event {
     Probed { sent_ns: u64 },
     Replied(Reply),
-    Claimed(Claim),
+    Claimed(Announcement),
 }
 
 #[derive(Debug)]

@@ -1,6 +1,6 @@
 //! Synthetic observations: each kind of duplicate must be detected, and clean takeovers accepted.
 
-use super::observation::{Claim, Record, Reply};
+use super::observation::{Announcement, Record, Reply};
 use super::*;
 use crate::{Carried, DuplicateKind, Frame, Grant, Observation, Returns};
 
@@ -192,8 +192,8 @@ fn an_outage_reports_the_gap_between_probes() {
 fn an_announcement_while_another_director_replies_is_stray() {
     let mut seen = seen("AAAA---BBB");
     let claims = &mut seen.records.get_mut(&vip()).unwrap().claims;
-    claims.push(Claim { received_ns: 13 * MS, mac: B });
-    claims.push(Claim { received_ns: 17 * MS, mac: A });
+    claims.push(Announcement { received_ns: 13 * MS, mac: B });
+    claims.push(Announcement { received_ns: 17 * MS, mac: A });
     let stray = seen.stray_claims(vip());
-    assert_eq!(stray, [Claim { received_ns: 17 * MS, mac: A }]);
+    assert_eq!(stray, [Announcement { received_ns: 17 * MS, mac: A }]);
 }

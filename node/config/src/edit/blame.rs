@@ -27,8 +27,9 @@ impl EditValidator<'_> {
         };
         let Reading { places, diagnostics, .. } = self.reading;
         for diagnostic in diagnostics.iter() {
-            let word = diagnostic.place.as_ref().and_then(|place| self.rendered.word_at(place));
-            let line = self.line(word, &diagnostic.message, diagnostic.hint.as_deref());
+            let argument_index =
+                diagnostic.place.as_ref().and_then(|place| self.rendered.argument_index_at(place));
+            let line = self.line(argument_index, &diagnostic.message, diagnostic.hint.as_deref());
             report(diagnostic.severity, line);
         }
         let was_read = !diagnostics.iter().any(crate::Diagnostic::is_error);
@@ -50,9 +51,14 @@ impl EditValidator<'_> {
                 if !places.was_read(&finding.path) {
                     continue;
                 }
-                let word = places.of(&finding.path).and_then(|place| self.rendered.word_at(&place));
-                if word.is_some() {
-                    report(severity, self.line(word, &finding.message, finding.hint.as_deref()));
+                let argument_index = places
+                    .of(&finding.path)
+                    .and_then(|place| self.rendered.argument_index_at(&place));
+                if argument_index.is_some() {
+                    report(
+                        severity,
+                        self.line(argument_index, &finding.message, finding.hint.as_deref()),
+                    );
                     continue;
                 }
             }
@@ -66,14 +72,20 @@ impl EditValidator<'_> {
         if errors.is_empty() { Ok(warnings) } else { Err(Refused(errors)) }
     }
 
-    fn line(&self, word: Option<usize>, message: &str, hint: Option<&str>) -> String {
+    fn line(&self, argument_index: Option<usize>, message: &str, hint: Option<&str>) -> String {
         let assignments = &self.edit.assignments;
-        let is_assignment =
-            |word: &usize| assignments.iter().any(|assignment| assignment.word == *word);
+        let is_assignment = |argument_index: &usize| {
+            assignments.iter().any(|assignment| assignment.argument_index == *argument_index)
+        };
         // Prefer to blame an assignment rather than the name of the edited object.
-        let word = word.filter(is_assignment).or_else(|| self.blamed_word(message)).or(word);
-        let mut line = match word.and_then(|word| self.edit.arguments.get(word)) {
-            Some(word) => format!("{word}: {message}"),
+        let argument_index = argument_index
+            .filter(is_assignment)
+            .or_else(|| self.blamed_argument_index(message))
+            .or(argument_index);
+        let mut line = match argument_index
+            .and_then(|argument_index| self.edit.arguments.get(argument_index))
+        {
+            Some(argument) => format!("{argument}: {message}"),
             None => message.to_owned(),
         };
         if let Some(hint) = hint {
@@ -86,7 +98,7 @@ impl EditValidator<'_> {
     /// Finds the argument that caused `message`. If the message starts with a key that an argument
     /// unset, returns that argument. Otherwise returns an argument whose value appears in the
     /// message.
-    fn blamed_word(&self, message: &str) -> Option<usize> {
+    fn blamed_argument_index(&self, message: &str) -> Option<usize> {
         let tokens: Vec<&str> = message.split([' ', ',', ':']).collect();
         let assignments = &self.edit.assignments;
         let missed = assignments.iter().find(|assignment| {
@@ -98,7 +110,7 @@ impl EditValidator<'_> {
                 parts.any(|part| part.len() > 3 && tokens.contains(&part))
             })
         };
-        missed.or_else(quoted).map(|assignment| assignment.word)
+        missed.or_else(quoted).map(|assignment| assignment.argument_index)
     }
 }
 

@@ -60,9 +60,15 @@ fn change_in_isolation(edit: &Edit, config: &Config) -> Option<Edited> {
 
 fn change_whole(edit: &Edit, config: &Config) -> Result<Edited, Refused> {
     match &edit.names {
-        Names::Server { server, word } => change_server(edit, config, server, *word),
-        Names::Real { server, real, word } => change_real(edit, config, server, real, *word),
-        Names::Instance { name, word } => change_instance(edit, config, name, *word),
+        Names::Server { server, argument_index } => {
+            change_server(edit, config, server, *argument_index)
+        }
+        Names::Real { server, real, argument_index } => {
+            change_real(edit, config, server, real, *argument_index)
+        }
+        Names::Instance { name, argument_index } => {
+            change_instance(edit, config, name, *argument_index)
+        }
         Names::Global => {
             let global = Config { global: config.global.clone(), ..Config::default() };
             let mut tree = part(&global, "global")?;
@@ -74,14 +80,14 @@ fn change_whole(edit: &Edit, config: &Config) -> Result<Edited, Refused> {
 }
 
 impl Edit {
-    fn refuse(&self, word: usize, why: &str) -> Refused {
-        Refused(vec![format!("{}: {why}", self.arguments[word])])
+    fn refuse(&self, argument_index: usize, why: &str) -> Refused {
+        Refused(vec![format!("{}: {why}", self.arguments[argument_index])])
     }
 
     fn put(&self, node: &mut Node, table: &'static Table) -> Result<(), Refused> {
         let wrong = self.assignments.iter().filter_map(|assignment| {
             let put = put(node, table, &assignment.path, assignment);
-            put.err().map(|why| format!("{}: {why}", self.arguments[assignment.word]))
+            put.err().map(|why| format!("{}: {why}", self.arguments[assignment.argument_index]))
         });
         let wrong: Vec<String> = wrong.collect();
         if wrong.is_empty() { Ok(()) } else { Err(Refused(wrong)) }
@@ -134,18 +140,18 @@ fn change_server(
     edit: &Edit,
     config: &Config,
     asked: &str,
-    word: usize,
+    argument_index: usize,
 ) -> Result<Edited, Refused> {
     if edit.verb == Verb::Add {
         let (service, protocol) =
-            name::service(config, asked).map_err(|why| edit.refuse(word, &why))?;
+            name::service(config, asked).map_err(|why| edit.refuse(argument_index, &why))?;
         let new = VirtualServer::new(service, protocol);
         let name = new.name();
         if config.virtual_servers.get(&new.key()).is_some() {
             let why = format!("{name} already exists; use `leasehold vs set` to change it");
             return Err(Refused(vec![why]));
         }
-        let mut tree = server_tree(new)?.marked(word);
+        let mut tree = server_tree(new)?.marked(argument_index);
         edit.put(&mut tree, &schema::SERVER)?;
         return edit.read(config, Part::Server(None), &tree, format!("{name} is added"));
     }
@@ -157,7 +163,7 @@ fn change_server(
         return edit.validate_removal(config, now, format!("{name} is removed"));
     }
     let mut tree = server_tree(server.clone())?;
-    tree.word = Some(word);
+    tree.argument_index = Some(argument_index);
     edit.put(&mut tree, &schema::SERVER)?;
     edit.read(config, Part::Server(Some(at)), &tree, format!("{name} is changed"))
 }
@@ -167,11 +173,11 @@ fn change_real(
     config: &Config,
     asked: &str,
     real: &str,
-    real_word: usize,
+    argument_index: usize,
 ) -> Result<Edited, Refused> {
     let (at, server) = server_of(config, asked)?;
     let name = server.name();
-    let address = name::real(server, real).map_err(|why| edit.refuse(real_word, &why))?;
+    let address = name::real(server, real).map_err(|why| edit.refuse(argument_index, &why))?;
     let mut server = server.clone();
     let there = server.real_servers.iter().position(|real| real.address == address);
     let (nth, done) = match (edit.verb, there) {
@@ -203,9 +209,9 @@ fn change_real(
         Refused(vec![format!("real server {address} can't be converted to TOML")])
     })?;
     if edit.verb == Verb::Add {
-        item.mark(real_word);
+        item.mark(argument_index);
     }
-    item.word = Some(real_word);
+    item.argument_index = Some(argument_index);
     edit.put(item, &schema::REAL)?;
     edit.read(config, Part::Server(Some(at)), &tree, done)
 }
@@ -214,7 +220,7 @@ fn change_instance(
     edit: &Edit,
     config: &Config,
     name: &str,
-    word: usize,
+    argument_index: usize,
 ) -> Result<Edited, Refused> {
     let there = config.instances.get(name);
     let (mut tree, done) = match (edit.verb, there) {
@@ -241,7 +247,7 @@ fn change_instance(
             (own.unwrap_or_else(Node::empty), "changed")
         }
     };
-    tree.word = Some(word);
+    tree.argument_index = Some(argument_index);
     edit.put(&mut tree, &schema::INSTANCE)?;
     infer_interface(&mut tree);
     edit.read(config, Part::Instance(name), &tree, format!("{name} is {done}"))
@@ -252,21 +258,24 @@ fn change_instance(
 fn infer_interface(tree: &mut Node) {
     let dev = |vip: &Node| vip.get("dev").and_then(Node::as_text).map(str::to_owned);
     let first = match tree.get("virtual_ipaddress").map(|node| &node.value) {
-        Some(Value::List(vips)) => vips.first().and_then(|vip| Some((dev(vip)?, vip.word))),
+        Some(Value::List(vips)) => {
+            vips.first().and_then(|vip| Some((dev(vip)?, vip.argument_index)))
+        }
         Some(_) | None => None,
     };
     let Value::Table(map) = &mut tree.value else { return };
     if !map.contains_key("interface")
-        && let Some((dev, word)) = first
+        && let Some((dev, argument_index)) = first
     {
-        map.insert("interface".to_owned(), Node { word, ..Node::text(&dev) });
+        map.insert("interface".to_owned(), Node { argument_index, ..Node::text(&dev) });
     }
     let Some(interface) = map.get("interface").and_then(Node::as_text).map(str::to_owned) else {
         return;
     };
     for list in ["virtual_ipaddress", "virtual_ipaddress_excluded"] {
         for vip in map.get_mut(list).and_then(Node::items_mut).into_iter().flatten() {
-            let same = dev(vip).as_deref() == Some(interface.as_str()) && vip.word.is_some();
+            let same =
+                dev(vip).as_deref() == Some(interface.as_str()) && vip.argument_index.is_some();
             if same && let Value::Table(vip) = &mut vip.value {
                 vip.remove("dev");
             }

@@ -56,9 +56,9 @@ pub struct Edit {
 /// The object to change, and the index of the argument that names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Names {
-    Server { server: String, word: usize },
-    Real { server: String, real: String, word: usize },
-    Instance { name: String, word: usize },
+    Server { server: String, argument_index: usize },
+    Real { server: String, real: String, argument_index: usize },
+    Instance { name: String, argument_index: usize },
     Global,
 }
 

@@ -29,7 +29,7 @@ pub(super) struct Assignment {
     pub(super) op: Op,
     pub(super) value: String,
     /// The index of the argument that the assignment came from.
-    pub(super) word: usize,
+    pub(super) argument_index: usize,
 }
 
 /// # Errors
@@ -77,7 +77,7 @@ fn enter(
             Kind::Table(Table { short: Short::Forward, .. }) => tunnel(),
             Kind::Plain(_) | Kind::Table(_) | Kind::Map(_) => Node::empty(),
         };
-        empty.marked(assignment.word)
+        empty.marked(assignment.argument_index)
     });
     match kind {
         Kind::Table(table) => put(child, table, rest, assignment)?,
@@ -143,7 +143,7 @@ fn finish(
         map.remove(name);
         return Ok(());
     }
-    let new = value::of(kind, &assignment.value)?.marked(assignment.word);
+    let new = value::of(kind, &assignment.value)?.marked(assignment.argument_index);
     match assignment.op {
         Op::Set | Op::Unset => {
             map.insert(name.to_owned(), new);
@@ -159,7 +159,7 @@ fn add(map: &mut BTreeMap<String, Node>, name: &str, new: Node) -> Result<(), St
         (Some(Value::List(items)), Value::List(more)) => items.extend(more),
         (Some(Value::Table(entries)), Value::Table(more)) => entries.extend(more),
         (None, value @ (Value::List(_) | Value::Table(_))) => {
-            map.insert(name.to_owned(), Node { value, word: new.word });
+            map.insert(name.to_owned(), Node { value, argument_index: new.argument_index });
         }
         _ => return Err(format!("{name} is not a list; use {name}=VALUE to set it")),
     }
@@ -265,7 +265,7 @@ fn item<'n, 'p>(
         (at, rest)
     } else if table.key(first).is_some() {
         if count == 0 && assignment.op == Op::Set && own == Some(first.as_str()) {
-            items.push(Node::empty().marked(assignment.word));
+            items.push(Node::empty().marked(assignment.argument_index));
         }
         match (count, own) {
             (0 | 1, _) => (0, path),
@@ -322,20 +322,20 @@ fn table_of<'n>(
     assignment: &Assignment,
 ) -> Result<&'n mut BTreeMap<String, Node>, String> {
     if !matches!(node.value, Value::Table(_)) {
-        let word = node.word;
+        let argument_index = node.argument_index;
         let before = std::mem::replace(&mut node.value, Value::Boolean(true));
         let mut now = match (&table.short, before) {
             (Short::Value(own) | Short::ValueOrEmpty(own), before @ Value::Text(_)) => {
                 Node::of(own, before)
             }
             (Short::Weight, before @ Value::Number(_)) => Node::of("weight", before),
-            (Short::Forward, Value::Text(kind)) if kind != "TUN" && word.is_some() => {
+            (Short::Forward, Value::Text(kind)) if kind != "TUN" && argument_index.is_some() => {
                 return Err(format!("{kind} does not use a tunnel; tunnel settings require TUN"));
             }
             (Short::Forward, _) => tunnel(),
             _ => Node::empty(),
         };
-        now.mark(word.unwrap_or(assignment.word));
+        now.mark(argument_index.unwrap_or(assignment.argument_index));
         *node = now;
     }
     node.table_mut().ok_or_else(|| "the setting is not a table".to_owned())

@@ -13,7 +13,7 @@ pub(super) struct Rendered {
 struct Mark {
     from: Point,
     to: Point,
-    word: usize,
+    argument_index: usize,
 }
 
 /// Line and column, as in a [`Place`].
@@ -29,10 +29,10 @@ impl Rendered {
     }
 
     /// The index of the argument that produced the innermost marked value at `place`.
-    pub(super) fn word_at(&self, place: &Place) -> Option<usize> {
+    pub(super) fn argument_index_at(&self, place: &Place) -> Option<usize> {
         let at = (place.line, place.column);
         let around = self.marks.iter().filter(|mark| mark.from <= at && at < mark.to);
-        around.max_by_key(|mark| mark.from).map(|mark| mark.word)
+        around.max_by_key(|mark| mark.from).map(|mark| mark.argument_index)
     }
 }
 
@@ -67,8 +67,8 @@ impl Renderer {
     /// Starts a mark, which records the span of text that a command argument produced. Outer marks
     /// precede inner marks.
     fn begin(&mut self, node: &Node) -> Option<usize> {
-        let word = node.word?;
-        self.marks.push(Mark { from: self.at, to: self.at, word });
+        let argument_index = node.argument_index?;
+        self.marks.push(Mark { from: self.at, to: self.at, argument_index });
         Some(self.marks.len() - 1)
     }
 

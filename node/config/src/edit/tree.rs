@@ -8,7 +8,7 @@ use toml::de::{DeTable, DeValue};
 pub(super) struct Node {
     pub(super) value: Value,
     /// The index of the command argument; `None` for a value of the existing configuration.
-    pub(super) word: Option<usize>,
+    pub(super) argument_index: Option<usize>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -24,7 +24,7 @@ pub(super) enum Value {
 
 impl Node {
     pub(super) fn new(value: Value) -> Self {
-        Self { value, word: None }
+        Self { value, argument_index: None }
     }
 
     pub(super) fn text(text: &str) -> Self {
@@ -40,18 +40,18 @@ impl Node {
         Self::new(Value::Table(BTreeMap::from([(name.to_owned(), Self::new(value))])))
     }
 
-    /// Marks the node and its descendants as coming from `word`.
-    pub(super) fn marked(mut self, word: usize) -> Self {
-        self.mark(word);
+    /// Marks the node and its descendants as coming from the argument at `argument_index`.
+    pub(super) fn marked(mut self, argument_index: usize) -> Self {
+        self.mark(argument_index);
         self
     }
 
-    pub(super) fn mark(&mut self, word: usize) {
-        self.word = Some(word);
+    pub(super) fn mark(&mut self, argument_index: usize) {
+        self.argument_index = Some(argument_index);
         match &mut self.value {
             Value::Text(_) | Value::Number(_) | Value::Boolean(_) | Value::Other(_) => {}
-            Value::List(items) => items.iter_mut().for_each(|item| item.mark(word)),
-            Value::Table(table) => table.values_mut().for_each(|item| item.mark(word)),
+            Value::List(items) => items.iter_mut().for_each(|item| item.mark(argument_index)),
+            Value::Table(table) => table.values_mut().for_each(|item| item.mark(argument_index)),
         }
     }
 

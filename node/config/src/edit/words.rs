@@ -164,7 +164,7 @@ impl Parser {
             return self.priorities(number, op, &value);
         }
         check(self.noun, own, &path).map_err(|why| wrong(&why))?;
-        self.push(Assignment { path, op, value, word: number })
+        self.push(Assignment { path, op, value, argument_index: number })
     }
 
     /// Parses per-director priorities such as `ds1=150,ds2=100`.
@@ -181,7 +181,7 @@ impl Parser {
                 return Err(wrong());
             }
             let path = ["director", director, "priority"].map(str::to_owned).to_vec();
-            self.push(Assignment { path, op, value: value.to_owned(), word: number })?;
+            self.push(Assignment { path, op, value: value.to_owned(), argument_index: number })?;
         }
         Ok(())
     }
@@ -194,7 +194,8 @@ impl Parser {
                 && (whole(assignment.op) || earlier.op == assignment.op)
         };
         if let Some(first) = self.assignments.iter().find(is_same) {
-            let (first, second) = (&self.words[first.word], &self.words[assignment.word]);
+            let (first, second) =
+                (&self.words[first.argument_index], &self.words[assignment.argument_index]);
             let again = self.noun == Noun::Instance && first.starts_with("--vip ");
             if !again || !second.starts_with("--vip ") {
                 return Err(Usage(format!(
@@ -242,7 +243,9 @@ impl Parser {
                 None => Ok(Names::Global),
             },
             Noun::Instance => match plain.as_slice() {
-                [(name, word)] => Ok(Names::Instance { name: name.clone(), word: *word }),
+                [(name, index)] => {
+                    Ok(Names::Instance { name: name.clone(), argument_index: *index })
+                }
                 [] => Err(Usage("the name of the instance is missing".to_owned())),
                 [_, (second, _), ..] => Err(Usage(format!(
                     "unexpected argument {second}; give one instance name, and settings as \
@@ -250,14 +253,14 @@ impl Parser {
                 ))),
             },
             Noun::VirtualServer => {
-                let (server, word) = self.server_named(plain)?;
-                Ok(Names::Server { server, word })
+                let (server, argument_index) = self.server_named(plain)?;
+                Ok(Names::Server { server, argument_index })
             }
             Noun::RealServer => {
                 let missing = "give the virtual server, and then the real server: ADDRESS:PORT";
                 let real = self.real.take().or_else(|| plain.pop());
-                let (real, word) = real.ok_or_else(|| Usage(missing.to_owned()))?;
-                Ok(Names::Real { server: self.server_named(plain)?.0, real, word })
+                let (real, argument_index) = real.ok_or_else(|| Usage(missing.to_owned()))?;
+                Ok(Names::Real { server: self.server_named(plain)?.0, real, argument_index })
             }
         }
     }
@@ -271,10 +274,10 @@ impl Parser {
                     "{first} and {second} both name a virtual server; give only one"
                 )))
             }
-            (None, Some((_, word))) => {
-                let word = *word;
+            (None, Some((_, argument_index))) => {
+                let argument_index = *argument_index;
                 let all: Vec<&str> = plain.iter().map(|(name, _)| name.as_str()).collect();
-                Ok((all.join(" "), word))
+                Ok((all.join(" "), argument_index))
             }
             (None, None) => Err(Usage(format!(
                 "give the virtual server{}: ADDRESS:PORT[/udp|/sctp], fwmark N or group NAME",

@@ -14,13 +14,13 @@ use crate::placement::timers::{FOREIGN_ELECTION_INTERVALS, YIELD_PROBE_INTERVAL}
 
 /// Where another program on this host has bound a VIP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Claim {
+pub enum ForeignBinding {
     /// On another interface, such as `lo`, or on a link that is down. It bars only this director.
     OffLink,
     OnLink,
 }
 
-pub type ClaimedVips = BTreeMap<IpAddr, Claim>;
+pub type ClaimedVips = BTreeMap<IpAddr, ForeignBinding>;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Finding {

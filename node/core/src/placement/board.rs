@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use leasehold_model::{GroupId, NodeId};
 
 use super::rank::Rank;
-use super::{Candidacy, Comparison, Director, Slot};
+use super::{Candidacy, Comparison, Director, PlacementSlot};
 
 /// How many groups each director holds. Pending handovers count as done, and shares do not count.
 pub type Load = BTreeMap<NodeId, usize>;
@@ -17,7 +17,7 @@ pub type Load = BTreeMap<NodeId, usize>;
 #[must_use]
 pub fn successors(
     directors: &[Director<'_>],
-    slots: &[Slot<'_>],
+    slots: &[PlacementSlot<'_>],
     leader: NodeId,
     load: Load,
     not: NodeId,
@@ -30,7 +30,7 @@ pub fn successors(
 /// The directors, the groups, and each director's [`Candidacy`] for each group.
 pub(super) struct Board<'a> {
     pub(super) directors: &'a [Director<'a>],
-    pub(super) slots: &'a [Slot<'a>],
+    pub(super) slots: &'a [PlacementSlot<'a>],
     leader: NodeId,
     comparison: Comparison<'a>,
     /// Indexed by slot, then by director. Computed on first use.
@@ -41,7 +41,7 @@ pub(super) struct Board<'a> {
 impl<'a> Board<'a> {
     pub(super) fn new(
         directors: &'a [Director<'a>],
-        slots: &'a [Slot<'a>],
+        slots: &'a [PlacementSlot<'a>],
         leader: NodeId,
     ) -> Self {
         let candidacies = slots.iter().map(|_| OnceCell::new()).collect();
@@ -93,7 +93,7 @@ impl<'a> Board<'a> {
         slot: usize,
         among: impl Fn(NodeId, &Rank) -> bool,
     ) -> Option<NodeId> {
-        let Slot { pin, holder, .. } = &self.slots[slot];
+        let PlacementSlot { pin, holder, .. } = &self.slots[slot];
         let candidates = self.candidates(slot).filter(|(node, rank)| among(*node, rank));
         let order = |(node, rank): &(NodeId, &Rank)| {
             (

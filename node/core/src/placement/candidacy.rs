@@ -9,7 +9,7 @@ use leasehold_model::{
 };
 
 use super::rank::{Health, Rank};
-use super::{Director, Foreign, Slot};
+use super::{Director, Foreign, PlacementSlot};
 
 /// The reason of [`Code::MemberUnreachable`].
 const UNHEARD: &str = "the leader has not heard from it for a whole ttl";
@@ -80,7 +80,7 @@ pub struct Candidacy {
 
 impl Candidacy {
     /// A candidacy without conditions.
-    pub(super) fn new(director: &Director<'_>, slot: &Slot<'_>) -> Self {
+    pub(super) fn new(director: &Director<'_>, slot: &PlacementSlot<'_>) -> Self {
         let (priority, configured, delta) = priority(director, slot);
         let foreign = slot.members.iter().find_map(|(name, _)| {
             let (address, priority) = slot.report_of(director)?.foreigners.get(*name)?.master?;
@@ -165,7 +165,7 @@ pub(crate) fn member_conditions(director: &Director<'_>) -> impl Iterator<Item =
 }
 
 /// A director's conditions for a group, before they are weighed.
-pub(super) fn conditions(director: &Director<'_>, slot: &Slot<'_>) -> Vec<Condition> {
+pub(super) fn conditions(director: &Director<'_>, slot: &PlacementSlot<'_>) -> Vec<Condition> {
     let mut conditions: Vec<_> = member_conditions(director).collect();
     if slot.excludes(director.name) {
         conditions.push(Condition::new(Code::NeverHolds, crate::host::tracking::NEVER_HOLDS));
@@ -199,7 +199,7 @@ pub(super) fn conditions(director: &Director<'_>, slot: &Slot<'_>) -> Vec<Condit
 }
 
 /// Why the director leaves the group to a router outside the cluster, if it does.
-fn why_yielding(director: &Director<'_>, slot: &Slot<'_>) -> Option<String> {
+fn why_yielding(director: &Director<'_>, slot: &PlacementSlot<'_>) -> Option<String> {
     match slot.foreign {
         Some(Foreign::Master { priority: theirs, address })
             if theirs >= priority(director, slot).0 || !slot.preempt() =>
@@ -223,7 +223,11 @@ fn why_yielding(director: &Director<'_>, slot: &Slot<'_>) -> Option<String> {
     listens.then(|| "still listening for their adverts".to_owned())
 }
 
-fn interface_conditions(director: &str, report: &MemberReport, slot: &Slot<'_>) -> Vec<Condition> {
+fn interface_conditions(
+    director: &str,
+    report: &MemberReport,
+    slot: &PlacementSlot<'_>,
+) -> Vec<Condition> {
     let needed = slot.members.iter().flat_map(|(_, instance)| interfaces(instance, director));
     let down: BTreeSet<&str> =
         needed.filter(|name| !report.interfaces_up.contains(*name)).collect();
@@ -262,7 +266,7 @@ pub fn wire_of<'a>(
 
 /// The effective priority, configured priority and tracking delta of the instance with the lowest
 /// effective priority. A sync group has the priority of its lowest member.
-fn priority(director: &Director<'_>, slot: &Slot<'_>) -> (u8, u8, i16) {
+fn priority(director: &Director<'_>, slot: &PlacementSlot<'_>) -> (u8, u8, i16) {
     let of = |(name, instance): &(&str, &Instance)| {
         let configured = instance.priority_of(director.name);
         let delta = director.report.and_then(|report| report.priority_delta.get(*name));

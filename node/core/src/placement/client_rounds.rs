@@ -12,12 +12,12 @@ use leasehold_raft_core::state::{ClientRecord, ClientRecords};
 use super::board::Board;
 use super::clients::may_help;
 use super::rank::Rank;
-use super::{Clients, Director, Slot, span};
+use super::{Clients, Director, PlacementSlot, span};
 use crate::placement::timers::{CLIENT_RETURN_WAIT, CLIENT_ROUND_WAIT, CLIENT_UNCHECKED_FOR};
 
 /// The group's record. While none can be stored, the directors that lost the group make up a single
 /// round, which is forgotten once the check is steady. They return only if the holder fails.
-fn record_of<'a>(members: &[Director<'a>], slot: &Slot<'a>) -> Cow<'a, ClientRecord> {
+fn record_of<'a>(members: &[Director<'a>], slot: &PlacementSlot<'a>) -> Cow<'a, ClientRecord> {
     let Some(stored) = slot.client_record else {
         let is_over = Clients::of(members, slot).is_some_and(|clients| clients.was_steady());
         let failed = slot.client_check_failures.iter().copied().filter(|_| !is_over).collect();
@@ -31,7 +31,7 @@ fn record_of<'a>(members: &[Director<'a>], slot: &Slot<'a>) -> Cow<'a, ClientRec
 pub(super) fn recent_failure<'a>(
     members: &[Director<'a>],
     node: NodeId,
-    slot: &Slot<'a>,
+    slot: &PlacementSlot<'a>,
 ) -> Option<Condition> {
     let has_failed = slot.holder != Some(node)
         && slot.client_check_failures.contains(&node)
@@ -41,7 +41,7 @@ pub(super) fn recent_failure<'a>(
 }
 
 /// A sentence to append to the holder's failure, if the record keeps the group there.
-pub(super) fn why_it_stays(slot: &Slot<'_>) -> Option<String> {
+pub(super) fn why_it_stays(slot: &PlacementSlot<'_>) -> Option<String> {
     let record = slot.client_record.filter(|record| record.failed.len() > 1)?;
     if record.last_passed.is_none() {
         return Some(". It has never passed, so each director gets only one turn".to_owned());
@@ -66,7 +66,7 @@ fn nth_delay(waits: Backoff, count: u32) -> Duration {
 /// long a group's record and lease have been unchanged.
 pub(crate) fn review_client_records(
     members: &[Director<'_>],
-    slots: &[Slot<'_>],
+    slots: &[PlacementSlot<'_>],
     leader: NodeId,
     age_of: impl Fn(GroupId) -> Duration,
 ) -> (ClientRecords, Option<Duration>) {

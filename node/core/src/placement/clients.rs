@@ -12,7 +12,7 @@ use leasehold_model::{
 
 use super::client_rounds::why_it_stays;
 use super::rank::{Health, Rank};
-use super::{Director, Lag, Slot, cloud, networks};
+use super::{Director, Lag, PlacementSlot, cloud, networks};
 
 /// A failure of the holder that the members agree on.
 #[derive(Clone, Debug)]
@@ -26,12 +26,12 @@ pub(crate) struct AgreedFailure<'a> {
 /// The members' views of one held group.
 pub(crate) struct Clients<'a, 'b> {
     members: &'b [Director<'a>],
-    slot: &'b Slot<'a>,
+    slot: &'b PlacementSlot<'a>,
     pub(crate) holder: &'b Director<'a>,
 }
 
 impl<'a, 'b> Clients<'a, 'b> {
-    pub(crate) fn of(members: &'b [Director<'a>], slot: &'b Slot<'a>) -> Option<Self> {
+    pub(crate) fn of(members: &'b [Director<'a>], slot: &'b PlacementSlot<'a>) -> Option<Self> {
         let holder = Director::find(members, slot.holder.filter(|_| !slot.over)?)?;
         Some(Self { members, slot, holder })
     }
@@ -100,7 +100,7 @@ impl<'a, 'b> Clients<'a, 'b> {
         vip: IpAddr,
     ) -> impl Iterator<Item = (&'b Director<'a>, &'a ClientCheckResult)> {
         // A group without a history may have a new check, while a report still has the former.
-        let Slot { client_record, client_check_failures, revision, .. } = self.slot;
+        let PlacementSlot { client_record, client_check_failures, revision, .. } = self.slot;
         let has_history = client_record.is_some() || !client_check_failures.is_empty();
         self.views()
             .filter(move |(_, view)| has_history || view.revision.is_none_or(|at| at >= *revision))

@@ -7,10 +7,13 @@
 use leasehold_model::{AttachmentStatus, Code, Condition, Severity};
 
 use super::rank::Health;
-use super::{Director, Slot};
+use super::{Director, PlacementSlot};
 
 /// What `director` reports for each of the slot's instances in a cloud.
-fn statuses(director: &Director<'_>, slot: &Slot<'_>) -> impl Iterator<Item = AttachmentStatus> {
+fn statuses(
+    director: &Director<'_>,
+    slot: &PlacementSlot<'_>,
+) -> impl Iterator<Item = AttachmentStatus> {
     let in_cloud = slot.members.iter().filter(|(_, instance)| instance.cloud.is_some());
     in_cloud.map(|(name, _)| {
         director
@@ -21,12 +24,12 @@ fn statuses(director: &Director<'_>, slot: &Slot<'_>) -> impl Iterator<Item = At
     })
 }
 
-fn is_attached(holder: &Director<'_>, slot: &Slot<'_>) -> bool {
+fn is_attached(holder: &Director<'_>, slot: &PlacementSlot<'_>) -> bool {
     statuses(holder, slot).all(|status| status.confirms(slot.epoch))
 }
 
 /// Whether the members' client probes can have reached the holder.
-pub(super) fn is_settled(holder: &Director<'_>, slot: &Slot<'_>) -> bool {
+pub(super) fn is_settled(holder: &Director<'_>, slot: &PlacementSlot<'_>) -> bool {
     statuses(holder, slot).all(|status| status.confirms(slot.epoch) && status.is_settled)
 }
 
@@ -48,7 +51,7 @@ pub(super) struct Access {
 
 impl Access {
     /// A report has each stage of a failure as a code and a severity.
-    pub(super) fn of(director: &Director<'_>, slot: &Slot<'_>) -> Self {
+    pub(super) fn of(director: &Director<'_>, slot: &PlacementSlot<'_>) -> Self {
         let Some(report) = slot.report_of(director) else { return Self::default() };
         let holds = slot.holder == Some(director.node);
         let mut is_doubted = statuses(director, slot).any(|status| !status.is_tested);
@@ -88,7 +91,7 @@ impl Outlook {
     pub(super) fn of(
         all: &[Director<'_>],
         director: &Director<'_>,
-        slot: &Slot<'_>,
+        slot: &PlacementSlot<'_>,
         own: Access,
     ) -> Self {
         if statuses(director, slot).next().is_none() || slot.report_of(director).is_none() {
@@ -122,7 +125,11 @@ impl Outlook {
     }
 }
 
-fn had_addresses_last(all: &[Director<'_>], director: &Director<'_>, slot: &Slot<'_>) -> bool {
+fn had_addresses_last(
+    all: &[Director<'_>],
+    director: &Director<'_>,
+    slot: &PlacementSlot<'_>,
+) -> bool {
     let epoch = |director| statuses(director, slot).map(|status| status.epoch).min().flatten();
     epoch(director).is_some_and(|own| all.iter().filter_map(epoch).all(|other| other <= own))
 }

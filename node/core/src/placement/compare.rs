@@ -22,7 +22,7 @@ use super::candidacy::{Candidacy, conditions};
 use super::client_rounds::recent_failure;
 use super::cloud::{Access, Outlook};
 use super::rank::Health;
-use super::{Clients, Director, Slot};
+use super::{Clients, Director, PlacementSlot};
 use crate::host::tracking::is_service_check;
 
 /// A director's worst connectivity problem; `None` if it has no problem.
@@ -42,7 +42,7 @@ pub struct Comparison<'a> {
 
 impl<'a> Comparison<'a> {
     #[must_use]
-    pub fn of(directors: &'a [Director<'a>], slots: &'a [Slot<'a>]) -> Self {
+    pub fn of(directors: &'a [Director<'a>], slots: &'a [PlacementSlot<'a>]) -> Self {
         let mut all = directors.iter().filter_map(ways);
         let lost = |ways: &Connectivity| {
             ways.hearing.values().any(|hearing| hearing.never || !hearing.lost.is_empty())
@@ -67,7 +67,7 @@ impl<'a> Comparison<'a> {
 
     /// Each director's eligibility and rank for `slot`, in the order of `directors`.
     #[must_use]
-    pub fn candidacies(&self, slot: &Slot<'_>) -> Vec<Candidacy> {
+    pub fn candidacies(&self, slot: &PlacementSlot<'_>) -> Vec<Candidacy> {
         let mut all = Vec::from_iter(self.directors.iter().map(|own| self.candidacy(own, slot)));
         if self.alike {
             return all;
@@ -91,7 +91,7 @@ impl<'a> Comparison<'a> {
 
     /// Weighs each of a director's conditions, apart from its connectivity.
     #[expect(clippy::wildcard_enum_match_arm, reason = "most codes count as they are reported")]
-    pub(crate) fn candidacy(&self, director: &Director<'_>, slot: &Slot<'_>) -> Candidacy {
+    pub(crate) fn candidacy(&self, director: &Director<'_>, slot: &PlacementSlot<'_>) -> Candidacy {
         let mut candidacy = Candidacy::new(director, slot);
         candidacy.rank.access = Access::of(director, slot);
         let cloud = Outlook::of(self.directors, director, slot, candidacy.rank.access);
@@ -126,13 +126,13 @@ impl<'a> Comparison<'a> {
     }
 
     /// The members that the configuration does not exclude from `slot`.
-    fn rivals(&self, slot: &Slot<'_>) -> impl Iterator<Item = &'a Director<'a>> {
+    fn rivals(&self, slot: &PlacementSlot<'_>) -> impl Iterator<Item = &'a Director<'a>> {
         self.directors.iter().filter(|director| !slot.excludes(director.name))
     }
 
     fn reports_without(
         &self,
-        slot: &Slot<'_>,
+        slot: &PlacementSlot<'_>,
         found: &Condition,
     ) -> impl Iterator<Item = &'a MemberReport> {
         self.rivals(slot).filter_map(|other| other.report).filter(|report| {
@@ -146,7 +146,7 @@ impl<'a> Comparison<'a> {
     fn starts_elsewhere(
         &self,
         director: &Director<'_>,
-        slot: &Slot<'_>,
+        slot: &PlacementSlot<'_>,
         found: &Condition,
     ) -> bool {
         let since = found.since.map(|since| since.revision).unwrap_or_default();
@@ -161,7 +161,7 @@ impl<'a> Comparison<'a> {
     fn has_more_elsewhere(
         &self,
         director: &Director<'_>,
-        slot: &Slot<'_>,
+        slot: &PlacementSlot<'_>,
         found: &Condition,
     ) -> bool {
         let own = director.report.and_then(|own| own.down.as_ref());
@@ -175,7 +175,11 @@ impl<'a> Comparison<'a> {
 
     /// Each director's worst connectivity problem for the slot's instances. `None` for a director
     /// that reports no [`Connectivity`].
-    fn troubles(&self, slot: &Slot<'_>, candidacies: &[Candidacy]) -> Vec<Option<Trouble>> {
+    fn troubles(
+        &self,
+        slot: &PlacementSlot<'_>,
+        candidacies: &[Candidacy],
+    ) -> Vec<Option<Trouble>> {
         let members = &slot.members;
         let own = |director: &Director<'_>| {
             let ways = ways(director).filter(|_| !slot.excludes(director.name))?;
@@ -206,7 +210,7 @@ impl<'a> Comparison<'a> {
     fn worst_fault(
         &self,
         director: &Director<'_>,
-        slot: &Slot<'_>,
+        slot: &PlacementSlot<'_>,
         counts: impl Fn(&ConnectivityFault) -> bool,
     ) -> Trouble {
         let holds = slot.holder == Some(director.node);
@@ -225,7 +229,7 @@ impl<'a> Comparison<'a> {
     /// healthy in its connectivity too.
     fn add_firewall_guesses(
         &self,
-        slot: &Slot<'_>,
+        slot: &PlacementSlot<'_>,
         candidacies: &[Candidacy],
         troubles: &mut [Option<Trouble>],
     ) {
@@ -255,7 +259,7 @@ impl<'a> Comparison<'a> {
 
     /// Whether the holder is taken to serve, although it reports `lack`. A client check passes
     /// through the firewall, but says nothing about the routes to other networks.
-    fn serves_despite(&self, lack: &ConnectivityFault, slot: &Slot<'_>) -> bool {
+    fn serves_despite(&self, lack: &ConnectivityFault, slot: &PlacementSlot<'_>) -> bool {
         Clients::of(self.directors, slot).is_some_and(|clients| {
             (lack.is_longstanding || (lack.firewall && clients.is_check_passing()))
                 && clients.failures().all(|failure| failure.condition.severity < Severity::Down)
@@ -265,7 +269,7 @@ impl<'a> Comparison<'a> {
     /// Whether every director has this fault. A common fault is ignored, so that it can't hide a
     /// fault of a single director. A director that has not checked the same revision yet counts as
     /// having the fault.
-    fn all_have(&self, lack: &ConnectivityFault, slot: &Slot<'_>) -> bool {
+    fn all_have(&self, lack: &ConnectivityFault, slot: &PlacementSlot<'_>) -> bool {
         let is_alike = |other: &ConnectivityFault| {
             other.is_same_problem(lack) && other.cut_off >= lack.cut_off
         };

@@ -8,7 +8,7 @@ use leasehold_model::{BootNanos, GroupId, NodeId};
 use super::board::Board;
 use super::rank::Rank;
 use super::wait::Wait;
-use super::{Cause, Placer, Slot};
+use super::{Cause, PlacementSlot, Placer};
 use crate::placement::timers::{BALANCE_AFTER, YIELD_SETTLES};
 
 /// What happens to one group, and why.
@@ -64,7 +64,7 @@ impl Ruling {
         if let Self::WaitUntil(at, _) = self { Some(*at) } else { None }
     }
 
-    pub(super) fn grant(slot: &Slot<'_>, to: NodeId) -> Self {
+    pub(super) fn grant(slot: &PlacementSlot<'_>, to: NodeId) -> Self {
         // If the log still names a holder, there was no release: the lease expired.
         Self::Move { to, cause: if slot.holder.is_some() { Cause::Expired } else { slot.cause } }
     }
@@ -105,7 +105,7 @@ pub(super) struct Round<'a> {
 }
 
 impl Round<'_> {
-    fn ruling(&mut self, index: usize, slot: &Slot<'_>) -> Ruling {
+    fn ruling(&mut self, index: usize, slot: &PlacementSlot<'_>) -> Ruling {
         if let Some(wait) = self.wait_for_grant(slot) {
             wait
         } else if slot.owner.is_some() {
@@ -119,7 +119,7 @@ impl Round<'_> {
     }
 
     /// A new or yielded group stays free for a while.
-    fn wait_for_grant(&mut self, slot: &Slot<'_>) -> Option<Ruling> {
+    fn wait_for_grant(&mut self, slot: &PlacementSlot<'_>) -> Option<Ruling> {
         if slot.holder.is_none() && slot.cause == Cause::Created {
             return self.wait_for_checks(slot, None, Cause::Created);
         }
@@ -127,7 +127,12 @@ impl Round<'_> {
         (self.now < at).then_some(Ruling::WaitUntil(at, Awaited::Delay))
     }
 
-    fn keep_or_hand_over(&mut self, index: usize, slot: &Slot<'_>, holder: NodeId) -> Ruling {
+    fn keep_or_hand_over(
+        &mut self,
+        index: usize,
+        slot: &PlacementSlot<'_>,
+        holder: NodeId,
+    ) -> Ruling {
         let board = &self.board;
         if slot.handover.is_some_and(|to| board.may_hold(index, to)) {
             return Ruling::Stay(Stay::HandingOver);
@@ -157,7 +162,13 @@ impl Round<'_> {
         }
     }
 
-    fn preempt(&mut self, index: usize, slot: &Slot<'_>, own: &Rank, is_pinned: bool) -> Ruling {
+    fn preempt(
+        &mut self,
+        index: usize,
+        slot: &PlacementSlot<'_>,
+        own: &Rank,
+        is_pinned: bool,
+    ) -> Ruling {
         let (mut hindered, mut due) = (Vec::new(), BTreeMap::new());
         let all = self.board.candidates(index);
         for (node, rival) in all.filter(|(_, rival)| rival.fitness() > own.fitness()) {
@@ -186,7 +197,7 @@ impl Round<'_> {
 
     pub(super) fn move_once_checked(
         &mut self,
-        slot: &Slot<'_>,
+        slot: &PlacementSlot<'_>,
         to: NodeId,
         cause: Cause,
     ) -> Ruling {
@@ -196,7 +207,7 @@ impl Round<'_> {
     /// `None` once a new group may be granted, or a held group may move to `rival`.
     fn wait_for_checks(
         &mut self,
-        slot: &Slot<'_>,
+        slot: &PlacementSlot<'_>,
         rival: Option<NodeId>,
         cause: Cause,
     ) -> Option<Ruling> {
@@ -260,11 +271,11 @@ impl Round<'_> {
     }
 
     /// When `node` will have been eligible for `delay`.
-    pub(super) fn due(&self, slot: &Slot<'_>, node: NodeId, delay: Duration) -> BootNanos {
+    pub(super) fn due(&self, slot: &PlacementSlot<'_>, node: NodeId, delay: Duration) -> BootNanos {
         self.placer.eligible_since(slot.group, node).unwrap_or(self.now).after(delay)
     }
 }
 
-fn preempt_delay(slot: &Slot<'_>) -> Duration {
+fn preempt_delay(slot: &PlacementSlot<'_>) -> Duration {
     Duration::from_millis(slot.preempt_delay_ms().into())
 }

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::board::Board;
 use super::decide::{Ruling, decide};
-use super::{Director, Placer, Slot, describe_bar};
+use super::{Director, PlacementSlot, Placer, describe_bar};
 use crate::observability::cluster_health::{self, LeaderFindings};
 
 /// The maximum number of problems listed for one member.
@@ -72,7 +72,7 @@ impl FailoverPreview {
     pub fn of(
         state: &State,
         directors: &[Director<'_>],
-        slots: &[Slot<'_>],
+        slots: &[PlacementSlot<'_>],
         leader: NodeId,
     ) -> Self {
         let mut board = Board::new(directors, slots, leader);
@@ -156,7 +156,7 @@ impl FailoverPreview {
 /// Whether a group is changing its holder, or will once the directors have checked the
 /// configuration. A move that waits for a delay, such as `preempt_delay_ms`, does not count.
 fn has_pending_move(board: Board<'_>) -> bool {
-    let is_pending = |(index, slot): (usize, &Slot<'_>)| {
+    let is_pending = |(index, slot): (usize, &PlacementSlot<'_>)| {
         let is_free = slot.over && slot.owner.is_none();
         slot.handover.is_some() || (is_free && board.candidates(index).next().is_some())
     };

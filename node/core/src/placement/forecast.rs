@@ -7,14 +7,14 @@ use leasehold_model::{BootNanos, Cause, NodeId};
 
 use super::board::Board;
 use super::decide::{Awaited, Ruling};
-use super::{Director, Placer, Slot};
+use super::{Director, PlacementSlot, Placer};
 
 /// The most rounds of a forecast. One or two are usual, but balancing moves one group in a round.
 pub(crate) const FORECAST_ROUNDS: usize = 64;
 
 pub(crate) struct Forecast<'a> {
     /// The leases at the end.
-    pub(crate) slots: Vec<Slot<'a>>,
+    pub(crate) slots: Vec<PlacementSlot<'a>>,
     /// By slot.
     pub(crate) courses: Vec<Course>,
     /// False if the rounds ran out before placement had settled.
@@ -43,7 +43,7 @@ impl Placer {
     pub(crate) fn forecast<'a>(
         mut self,
         directors: &[Director<'_>],
-        mut slots: Vec<Slot<'a>>,
+        mut slots: Vec<PlacementSlot<'a>>,
         leader: NodeId,
         start: BootNanos,
         rounds: usize,
@@ -74,7 +74,7 @@ impl Placer {
                 None => return Forecast { slots, courses, is_complete: true },
             }
             for index in moved {
-                let Slot { holder: to, cause, .. } = slots[index];
+                let PlacementSlot { holder: to, cause, .. } = slots[index];
                 courses[index].moves.push(ForetoldMove { to, cause, after: now.since(start) });
             }
         }
@@ -85,7 +85,7 @@ impl Placer {
 /// Lets the holders release what they were asked to. Returns the indices of those slots.
 fn complete_handovers(
     directors: &[Director<'_>],
-    slots: &mut [Slot<'_>],
+    slots: &mut [PlacementSlot<'_>],
     leader: NodeId,
 ) -> Vec<usize> {
     let (mut board, mut released) = (Board::new(directors, slots, leader), Vec::new());
@@ -99,7 +99,7 @@ fn complete_handovers(
     released.into_iter().map(|(index, _)| index).collect()
 }
 
-impl Slot<'_> {
+impl PlacementSlot<'_> {
     /// Changes the holder, as the log would.
     fn pass_to(&mut self, holder: Option<NodeId>) {
         if self.cause == Cause::ClientCheckFailed {

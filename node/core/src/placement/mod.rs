@@ -121,7 +121,7 @@ impl Director<'_> {
 
 /// A group (the instances that one lease covers) and the state of its lease.
 #[derive(Clone, Debug)]
-pub struct Slot<'a> {
+pub struct PlacementSlot<'a> {
     pub group: GroupId,
     /// The sync group's name, or the lone instance's.
     pub name: &'a str,
@@ -181,7 +181,7 @@ pub fn foreign(directors: &[Director<'_>], members: &[(&str, &Instance)]) -> Opt
     routers.max()
 }
 
-impl Slot<'_> {
+impl PlacementSlot<'_> {
     /// A sync group may be preempted only if all its instances allow it.
     pub(super) fn preempt(&self) -> bool {
         self.members.iter().all(|(_, instance)| instance.preempt && !instance.follow_role)

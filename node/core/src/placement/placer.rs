@@ -9,7 +9,7 @@ use super::board::Board;
 use super::decide::{Ruling, decide};
 use super::rank::Fitness;
 use super::wait::Wait;
-use super::{Cause, Decision, Director, Placement, Slot};
+use super::{Cause, Decision, Director, Placement, PlacementSlot};
 
 /// Decides placement, and remembers since when each director has been eligible for each group. A
 /// new leader starts with no history, so delays count from its election.
@@ -47,7 +47,7 @@ impl Placer {
     pub fn place(
         &mut self,
         directors: &[Director<'_>],
-        slots: &[Slot<'_>],
+        slots: &[PlacementSlot<'_>],
         leader: NodeId,
         now: BootNanos,
     ) -> Placement {
@@ -91,13 +91,14 @@ impl Placer {
                 tenure.insert(key, Tenure { fitness, since });
             }
         }
-        let best = |(index, slot): (usize, &Slot<'_>)| {
+        let best = |(index, slot): (usize, &PlacementSlot<'_>)| {
             let pin = (slot.group, slot.pin?);
             Some((pin, own_health(board, index, pin.1).max(self.pinned_as.get(&pin).copied())?))
         };
         self.pinned_as = board.slots.iter().enumerate().filter_map(best).collect();
         self.tenure = tenure;
-        let is_yielded = |slot: &&Slot<'_>| slot.holder.is_none() && slot.cause == Cause::Yielded;
+        let is_yielded =
+            |slot: &&PlacementSlot<'_>| slot.holder.is_none() && slot.cause == Cause::Yielded;
         let since = |group| (group, self.yielded.get(&group).copied().unwrap_or(now));
         self.yielded =
             board.slots.iter().filter(is_yielded).map(|slot| since(slot.group)).collect();

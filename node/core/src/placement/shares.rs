@@ -13,7 +13,7 @@ use leasehold_model::{Cause, NodeId, RealName, Service};
 use super::board::Board;
 use super::decide::{Awaited, Round, Ruling, Stay};
 use super::rank::{Health, Rank};
-use super::{Director, Lag, Slot};
+use super::{Director, Lag, PlacementSlot};
 use crate::placement::timers::AGREES_WITHIN;
 
 /// A director's state and eligibility for its own share.
@@ -36,7 +36,7 @@ impl Share<'_> {
 
 impl Round<'_> {
     /// A handover ends the share, and names another director that keeps serving the instance.
-    pub(super) fn share(&mut self, index: usize, slot: &Slot<'_>) -> Ruling {
+    pub(super) fn share(&mut self, index: usize, slot: &PlacementSlot<'_>) -> Ruling {
         let all = self.board.shares(index);
         let Some(own) = all.iter().find(|share| share.slot == index) else {
             return Ruling::SETTLED;

@@ -7,7 +7,7 @@
 
 use leasehold_model::{BootNanos, Cause, Code, Instance, MemberReport, NodeId, Revision};
 
-use super::{Director, Lag, Slot};
+use super::{Director, Lag, PlacementSlot};
 use crate::placement::timers::CHECKED_WITHIN;
 
 /// A pending decision: the first grant of a new group, or a move from a holder that still serves.
@@ -38,7 +38,7 @@ impl Wait {
     pub(super) fn is_over(
         &self,
         directors: &[Director<'_>],
-        slot: &Slot<'_>,
+        slot: &PlacementSlot<'_>,
         cause: Cause,
         now: BootNanos,
     ) -> bool {
@@ -53,7 +53,7 @@ impl Wait {
 
     /// Whether the director has finished the checks that can change a decision for `cause`. Older
     /// versions do not report this, and count as finished.
-    fn has_checked(&self, report: &MemberReport, slot: &Slot<'_>, cause: Cause) -> bool {
+    fn has_checked(&self, report: &MemberReport, slot: &PlacementSlot<'_>, cause: Cause) -> bool {
         let is_current = |checked: Option<Revision>| checked.is_none_or(|at| at >= self.revision);
         let priority = is_current(report.tracked);
         let health = is_current(report.services_checked)

@@ -16,7 +16,7 @@ use leasehold_model::{
     Auth, AuthHmac, AuthType, Config, Family, ForeignMaster, Global, GroupId, Instance, SharedMap,
     VrrpVersion,
 };
-use leasehold_node_core::host::yielding::{Claim, ClaimedVips};
+use leasehold_node_core::host::yielding::{ClaimedVips, ForeignBinding};
 use leasehold_node_core::placement;
 use serde::{Deserialize, Serialize};
 
@@ -171,7 +171,7 @@ impl AdvertParams {
     }
 
     /// The greatest claim on any of the advertised addresses.
-    pub(crate) fn claim(&self, claims: &ClaimedVips) -> Option<Claim> {
+    pub(crate) fn claim(&self, claims: &ClaimedVips) -> Option<ForeignBinding> {
         self.addresses.iter().filter_map(|address| claims.get(address)).max().copied()
     }
 

@@ -16,7 +16,7 @@ use super::{Keepalived, RehearsedGroup, Report};
 use crate::changes::plan::{ClusterView, holders};
 use crate::lease::leader::{PlacementInput, Reports};
 use crate::observability::cluster_health::{Collector, ListedCondition};
-use crate::placement::{Comparison, Director, Slot};
+use crate::placement::{Comparison, Director, PlacementSlot};
 
 const SCRIPT_REMEDY: &str = "if it passes under keepalived, give it the same user, variables \
     (`script_environment` in [global.alerts]) and access to files";
@@ -156,7 +156,7 @@ fn add_placement(report: &mut Report, after: &State, inspections: &Inspections) 
 }
 
 /// A fault of the master is a problem, since keepalived evidently does not find it.
-fn add_conditions(report: &mut Report, directors: &[Director<'_>], slots: &[Slot<'_>]) {
+fn add_conditions(report: &mut Report, directors: &[Director<'_>], slots: &[PlacementSlot<'_>]) {
     let comparison = Comparison::of(directors, slots);
     let (mut problems, mut failures) = (Collector::default(), Collector::default());
     for slot in slots {

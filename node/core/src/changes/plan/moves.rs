@@ -8,7 +8,8 @@ use leasehold_model::{BootNanos, Cause, Code, Config, GroupId, MemberReport, Nod
 use super::{Move, Subject};
 use crate::changes::carry_over::{Groups, carry_over};
 use crate::placement::{
-    Comparison, Director, FORECAST_ROUNDS, Forecast, ForetoldMove, Placer, Slot, describe_bar,
+    Comparison, Director, FORECAST_ROUNDS, Forecast, ForetoldMove, PlacementSlot, Placer,
+    describe_bar,
 };
 
 /// The text for the holders of a shared instance, when they are not listed by name.
@@ -19,7 +20,7 @@ const SHARED_HOLDERS: &str = "the sharing directors";
 pub struct ClusterView<'a> {
     pub directors: &'a [Director<'a>],
     /// The leases before placement has run.
-    pub slots: &'a [Slot<'a>],
+    pub slots: &'a [PlacementSlot<'a>],
     pub leader: NodeId,
     /// The holder of each instance before the change.
     pub held: &'a BTreeMap<String, NodeId>,
@@ -89,7 +90,7 @@ pub(super) fn predicted_moves(
     cluster: &ClusterView<'_>,
 ) -> (Vec<Move>, bool) {
     let (settled, more) = settle(cluster);
-    let homes: BTreeMap<&str, (&Slot<'_>, SettledLease)> = cluster
+    let homes: BTreeMap<&str, (&PlacementSlot<'_>, SettledLease)> = cluster
         .slots
         .iter()
         .flat_map(|slot| {
@@ -139,9 +140,10 @@ fn shared(
     instance: &str,
     was_shared: bool,
 ) -> Option<Move> {
-    let is_of_it = |slot: &&Slot<'_>| slot.members.iter().any(|(name, _)| *name == instance);
-    let slots: Vec<&Slot<'_>> = cluster.slots.iter().filter(is_of_it).collect();
-    let names = |holder: &dyn Fn(&Slot<'_>) -> Option<NodeId>| {
+    let is_of_it =
+        |slot: &&PlacementSlot<'_>| slot.members.iter().any(|(name, _)| *name == instance);
+    let slots: Vec<&PlacementSlot<'_>> = cluster.slots.iter().filter(is_of_it).collect();
+    let names = |holder: &dyn Fn(&PlacementSlot<'_>) -> Option<NodeId>| {
         let all = slots
             .iter()
             .filter_map(|slot| Some(Director::name_of(cluster.directors, holder(slot)?)));
@@ -187,7 +189,7 @@ fn settle(cluster: &ClusterView<'_>) -> (BTreeMap<GroupId, SettledLease>, bool) 
     // If no other director can take an instance, placement does not move it off an ineligible
     // holder. That holder releases the lease by itself, unless it can still serve.
     let comparison = Comparison::of(cluster.directors, &slots);
-    let serves = |slot: &Slot<'_>, node: NodeId| {
+    let serves = |slot: &PlacementSlot<'_>, node: NodeId| {
         let mut all = cluster.directors.iter().zip(comparison.candidacies(slot));
         all.any(|(director, candidacy)| {
             let can_serve = |code| matches!(code, Code::Drained | Code::ScriptCannotStart);
@@ -203,7 +205,7 @@ fn settle(cluster: &ClusterView<'_>) -> (BTreeMap<GroupId, SettledLease>, bool) 
 
 fn why(
     directors: &[Director<'_>],
-    slot: &Slot<'_>,
+    slot: &PlacementSlot<'_>,
     from: Option<NodeId>,
     lease: &SettledLease,
 ) -> String {

@@ -9,7 +9,7 @@ use leasehold_model::{
 use leasehold_node_config::document;
 
 use super::*;
-use crate::placement::{Director, Lag, Slot};
+use crate::placement::{Director, Lag, PlacementSlot};
 
 pub(super) fn read(text: &str) -> Config {
     let (config, diagnostics) = document::parse_toml("a.toml", text);
@@ -103,14 +103,14 @@ pub(super) fn slots<'a>(
     config: &'a Config,
     held: &BTreeMap<String, NodeId>,
     groups: &[(&str, u32)],
-) -> Vec<Slot<'a>> {
+) -> Vec<PlacementSlot<'a>> {
     config
         .units()
         .iter()
         .map(|unit| {
             let group = groups.iter().find(|(name, _)| *name == unit.name).unwrap().1;
             let holder = unit.members.iter().find_map(|(name, _)| held.get(*name)).copied();
-            Slot {
+            PlacementSlot {
                 group: GroupId(group),
                 name: unit.name,
                 members: unit.members.clone(),

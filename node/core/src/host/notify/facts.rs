@@ -13,7 +13,7 @@ use leasehold_raft_core::state::State;
 use super::Kind;
 use crate::host::yielding::ClaimedVips;
 use crate::lease::member::{awaits_takeover, yields};
-use crate::placement::{Comparison, Director, Lag, Slot, describe_bar};
+use crate::placement::{Comparison, Director, Lag, PlacementSlot, describe_bar};
 
 /// A snapshot of all instances and sync groups at this director.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -182,7 +182,7 @@ fn members(unit: &Unit<'_>, director: &str, report: &MemberReport) -> Vec<Member
                 report: Some(report),
                 lag: Lag::None,
             },
-            &Slot {
+            &PlacementSlot {
                 group: GroupId(0),
                 name,
                 members: vec![(name, instance)],

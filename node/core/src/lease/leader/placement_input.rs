@@ -8,7 +8,7 @@ use leasehold_raft_core::lease::has_spare;
 use leasehold_raft_core::state::{CLIENT_RECORDS, Lease, State};
 
 use super::Reports;
-use crate::placement::{self, Director, Lag, Load, Slot};
+use crate::placement::{self, Director, Lag, Load, PlacementSlot};
 
 pub struct PlacementInput<'a> {
     state: &'a State,
@@ -76,7 +76,7 @@ impl<'a> PlacementInput<'a> {
         load
     }
 
-    pub fn slots(&self) -> Vec<Slot<'a>> {
+    pub fn slots(&self) -> Vec<PlacementSlot<'a>> {
         self.slots_of(self.state.units())
     }
 
@@ -84,11 +84,11 @@ impl<'a> PlacementInput<'a> {
     pub fn slots_of(
         &self,
         units: impl Iterator<Item = (Unit<'a>, GroupId, &'a Lease)>,
-    ) -> Vec<Slot<'a>> {
+    ) -> Vec<PlacementSlot<'a>> {
         let directors = self.directors();
         let has_records = self.state.common_format() >= CLIENT_RECORDS;
         units
-            .map(|(unit, group, lease)| Slot {
+            .map(|(unit, group, lease)| PlacementSlot {
                 foreign: placement::foreign(&directors, &unit.members),
                 group,
                 name: unit.name,

@@ -9,7 +9,7 @@ use super::in_flight::{Change, Subject};
 use super::{GRACE_TTLS, Leader, LeaderCommand, Leases, PlacementInput, Reply, Settled};
 use crate::lease::member::yields;
 use crate::observability::cluster_health::scripts::new_common_results;
-use crate::placement::{self, Decision, Director, Slot};
+use crate::placement::{self, Decision, Director, PlacementSlot};
 
 /// The maximum number of changes in one entry. That is about 50 kB, which does not delay heartbeats
 /// on a slow link.
@@ -62,7 +62,7 @@ impl Leader {
             .collect();
         // No director takes over an expired share. End the share's lease once other directors serve
         // the instance.
-        let is_lost = |slot: &Slot<'_>| {
+        let is_lost = |slot: &PlacementSlot<'_>| {
             slot.over && slot.owner.and(slot.holder).is_some() && served.contains(slot.name)
         };
         let orphans = slots.iter().filter(|slot| is_orphaned(slot, &directors) || is_lost(slot));
@@ -236,7 +236,7 @@ fn expired((group, epoch): (GroupId, Epoch)) -> Change {
 /// That director backs off as long as the log names a holder, so the leader must commit a release.
 /// Instances with `foreign_master = yield` are excluded, because a release would remove their VIPs
 /// from the fence.
-fn is_orphaned(slot: &Slot<'_>, directors: &[Director<'_>]) -> bool {
+fn is_orphaned(slot: &PlacementSlot<'_>, directors: &[Director<'_>]) -> bool {
     let reports = || directors.iter().filter_map(|director| director.report);
     slot.over
         && slot.holder.is_some()

@@ -8,7 +8,7 @@ use leasehold_raft_core::state::State;
 
 use super::survey::{as_listed, of_group};
 use super::{Collector, ListedCondition};
-use crate::placement::{Comparison, Director, Lag, Slot};
+use crate::placement::{Comparison, Director, Lag, PlacementSlot};
 
 /// `served` has the groups that the member serves. The leader's rules decide whether they are down.
 #[must_use]
@@ -16,7 +16,7 @@ pub fn list_own_report(
     state: &State,
     (node, name): (NodeId, &str),
     report: &MemberReport,
-    served: &[Slot<'_>],
+    served: &[PlacementSlot<'_>],
 ) -> Vec<ListedCondition> {
     // Votes, drain and lag do not decide whether a holder refuses clients.
     let holder = &Director {

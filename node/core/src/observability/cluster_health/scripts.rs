@@ -3,13 +3,13 @@
 
 use leasehold_raft_core::state::{CommonResults, State};
 
-use crate::placement::{Director, Slot};
+use crate::placement::{Director, PlacementSlot};
 
 /// The steady results that a holder shares with another director, and that `state` lacks.
 pub(crate) fn new_common_results(
     state: &State,
     directors: &[Director<'_>],
-    slots: &[Slot<'_>],
+    slots: &[PlacementSlot<'_>],
 ) -> CommonResults {
     // A result under an earlier revision may be that of another command.
     let current = || {
@@ -35,7 +35,7 @@ pub(crate) fn new_common_results(
 /// Whether a script of the group has a common result on the holder, and the opposite on `standby`.
 pub(super) fn lacks_common_result(
     state: &State,
-    slot: &Slot<'_>,
+    slot: &PlacementSlot<'_>,
     holder: &Director<'_>,
     standby: &Director<'_>,
 ) -> bool {

@@ -12,13 +12,15 @@ use leasehold_raft_core::state::State;
 use super::scripts::lacks_common_result;
 use super::{Collector, LeaderFindings};
 use crate::observability::real_servers::UNPROVEN;
-use crate::placement::{Candidacy, Clients, Director, Foreign, Lag, Slot, member_conditions};
+use crate::placement::{
+    Candidacy, Clients, Director, Foreign, Lag, PlacementSlot, member_conditions,
+};
 
 /// `slots` has each group with its candidacies, in the order of `directors`.
 pub(crate) fn survey<'a>(
     state: &State,
     directors: &[Director<'a>],
-    slots: impl Iterator<Item = (&'a Slot<'a>, &'a [Candidacy])>,
+    slots: impl Iterator<Item = (&'a PlacementSlot<'a>, &'a [Candidacy])>,
 ) -> LeaderFindings {
     let (mut found, mut holders) = (Collector::default(), BTreeSet::new());
     // For each group or shared instance: how many directors could serve all of it.
@@ -78,7 +80,7 @@ pub(crate) fn survey<'a>(
 
 /// A standby counts, because it gets the role if the holder fails. A primary does not become a
 /// replica in that way.
-fn could_serve(candidacy: &Candidacy, slot: &Slot<'_>) -> bool {
+fn could_serve(candidacy: &Candidacy, slot: &PlacementSlot<'_>) -> bool {
     let follows_role = slot.members.iter().any(|(_, instance)| instance.follow_role);
     !candidacy.has(Code::ClientCheckFailedBefore)
         && candidacy.conditions.iter().all(|found| {
@@ -122,7 +124,7 @@ pub(super) fn of_group(
     state: &State,
     director: &Director<'_>,
     candidacy: &Candidacy,
-    slot: &Slot<'_>,
+    slot: &PlacementSlot<'_>,
     all: &[(&Director<'_>, &Candidacy)],
 ) -> Vec<Condition> {
     let holds = slot.holder == Some(director.node);
@@ -190,7 +192,11 @@ fn worst_of_each(mut conditions: Vec<Condition>) -> Vec<Condition> {
 
 /// The faults that placement does not count against the director: those that all directors share,
 /// and routers outside the cluster.
-fn unranked(director: &Director<'_>, candidacy: &Candidacy, slot: &Slot<'_>) -> Vec<Condition> {
+fn unranked(
+    director: &Director<'_>,
+    candidacy: &Candidacy,
+    slot: &PlacementSlot<'_>,
+) -> Vec<Condition> {
     let (holds, mut conditions) = (slot.holder == Some(director.node), Vec::new());
     let Some(report) = director.report else { return conditions };
     let is_up = |lack: &ConnectivityFault| report.interfaces_up.contains(&lack.interface);
@@ -234,7 +240,11 @@ fn refuses_clients(Condition { code, severity, .. }: &Condition) -> bool {
 
 /// Whether a check passes on the holder and fails on every other director, as a check for a
 /// database's primary does. That is no fault, unless the check has passed on a standby too.
-fn follows_a_role(code: Code, slot: &Slot<'_>, all: &[(&Director<'_>, &Candidacy)]) -> bool {
+fn follows_a_role(
+    code: Code,
+    slot: &PlacementSlot<'_>,
+    all: &[(&Director<'_>, &Candidacy)],
+) -> bool {
     let fits = |(director, candidacy): &(&Director<'_>, &Candidacy)| {
         let is_failure =
             |found: &Condition| found.code == code && found.severity > Severity::Notice;

@@ -12,7 +12,7 @@ use serde::Serialize;
 use super::board::Board;
 use super::decide::{Awaited, Hindrance, Ruling, Stay};
 use super::forecast::{Course, FORECAST_ROUNDS, Forecast, ForetoldMove};
-use super::{Cause, Clients, Director, Placer, Slot};
+use super::{Cause, Clients, Director, PlacementSlot, Placer};
 
 pub use part::Part;
 
@@ -61,7 +61,7 @@ impl Placer {
     pub fn explain(
         &self,
         directors: &[Director<'_>],
-        slots: &[Slot<'_>],
+        slots: &[PlacementSlot<'_>],
         leader: NodeId,
         now: BootNanos,
         group: GroupId,
@@ -102,7 +102,7 @@ struct Writer<'a> {
     board: &'a Board<'a>,
     forecast: &'a Forecast<'a>,
     index: usize,
-    slot: &'a Slot<'a>,
+    slot: &'a PlacementSlot<'a>,
     now: BootNanos,
 }
 

@@ -62,8 +62,9 @@ fn a_holder_lists_its_own_outage_as_the_leader_would() {
         let mut world = serving();
         fault(world.report(1));
         let (state, report) = (world.state.clone(), world.report(1).clone());
-        let list =
-            |served: &[Slot<'_>]| list_own_report(&state, (NodeId(1), "ds1"), &report, served);
+        let list = |served: &[PlacementSlot<'_>]| {
+            list_own_report(&state, (NodeId(1), "ds1"), &report, served)
+        };
         let listed = world.with(|_, _, slots| list(slots));
         assert_eq!(listed, health(&mut world).conditions);
         assert_eq!(listed[0].severity, Severity::Down);

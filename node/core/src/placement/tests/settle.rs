@@ -92,7 +92,7 @@ impl World {
     fn foretell(&mut self) -> Vec<Vec<String>> {
         let now = self.now;
         self.with(|placer, directors, slots| {
-            let lines = |slot: &Slot<'_>| {
+            let lines = |slot: &PlacementSlot<'_>| {
                 let explanation =
                     placer.explain(directors, slots, LEADER, now, slot.group).unwrap();
                 assert_eq!(explanation.parts.len(), directors.len());

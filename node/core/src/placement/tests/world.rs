@@ -132,7 +132,7 @@ impl World {
 
     pub(super) fn with<T>(
         &mut self,
-        f: impl FnOnce(&mut Placer, &[Director<'_>], &[Slot<'_>]) -> T,
+        f: impl FnOnce(&mut Placer, &[Director<'_>], &[PlacementSlot<'_>]) -> T,
     ) -> T {
         let directors: Vec<Director<'_>> = self
             .members
@@ -148,11 +148,11 @@ impl World {
                 lag: self.lags.get(node).copied().unwrap_or(Lag::None),
             })
             .collect();
-        let slots: Vec<Slot<'_>> = self
+        let slots: Vec<PlacementSlot<'_>> = self
             .groups
             .iter()
             .enumerate()
-            .map(|(index, group)| Slot {
+            .map(|(index, group)| PlacementSlot {
                 group: GroupId(u32::try_from(index).unwrap()),
                 name: &group.name,
                 members: group.members(),

@@ -6,7 +6,7 @@ use super::View;
 use crate::placement::timers::{CLAIM_DELAY_TTLS, CLAIM_RETRY, CLAIM_WITHOUT_COMMITS_AFTER};
 
 #[derive(Debug, Default)]
-pub(super) struct Claim {
+pub(super) struct ClaimSchedule {
     pub(super) is_due: bool,
     /// Why the latest claim has failed.
     pub(super) failure: Option<String>,
@@ -18,7 +18,7 @@ pub(super) struct Claim {
     next_attempt: BootNanos,
 }
 
-impl Claim {
+impl ClaimSchedule {
     pub(super) fn handle_death(&mut self, now: BootNanos) {
         self.death_reported_at = Some(now);
     }

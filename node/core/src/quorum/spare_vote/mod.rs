@@ -20,7 +20,7 @@ use crate::placement::timers::{
 };
 use crate::quorum::arbiter::Fault;
 use arming::Arming;
-use claim::Claim;
+use claim::ClaimSchedule;
 
 pub use choice::{ArbiterChooser, Choice, ConfiguredArbiter};
 pub use view::{ArbiterStatus, View, can_serve};
@@ -75,7 +75,7 @@ struct Current {
     /// The name of `record`.
     watched: NodeId,
     record: Option<Record>,
-    claim: Claim,
+    claim: ClaimSchedule,
     used_since: Option<BootNanos>,
     next_read: BootNanos,
     next_proposal: BootNanos,

@@ -113,7 +113,7 @@ pub(crate) async fn run(inputs: Inputs) {
         gateways: Gateways::default(),
         awaits_gateways: true,
         probes: Probes::default(),
-        census: ConflictDetector::default(),
+        conflict_detector: ConflictDetector::default(),
         sources: BTreeMap::new(),
         connectivity: Connectivity { looking: true, ..Connectivity::default() },
         logged: BTreeSet::new(),
@@ -153,7 +153,7 @@ struct ConnectivityThread {
     /// When the faults were last checked, a gateway had neither replied nor been found down.
     awaits_gateways: bool,
     probes: Probes,
-    census: ConflictDetector,
+    conflict_detector: ConflictDetector,
     /// By interface: the source address for probing IPv6 gateways, and the state of the link when
     /// that address was read.
     sources: BTreeMap<String, (Link, Ipv6Addr)>,
@@ -274,7 +274,7 @@ impl ConnectivityThread {
         self.needs = client_routes::needs(&self.config, name);
         self.network.handle_new_needs();
         self.gateways.handle_config(&self.config, name);
-        self.census.handle_config(&self.config, self.revision, name);
+        self.conflict_detector.handle_config(&self.config, self.revision, name);
         self.sources.clear();
         let all = self.config.instances.values().flat_map(|instance| interfaces(instance, name));
         self.interfaces = all.map(str::to_owned).collect();

@@ -16,7 +16,7 @@ use super::probes::Results;
 use crate::support::wake;
 
 impl ConnectivityThread {
-    /// Passes this round's hellos and replies to the census, and queues the probes that it wants.
+    /// Passes this round's hellos and replies to the detector, and queues the probes that it wants.
     pub(super) fn probe_for_other_clusters(
         &mut self,
         links: &BTreeMap<String, Link>,
@@ -41,7 +41,7 @@ impl ConnectivityThread {
             let lease = state.groups.get(instance).and_then(|group| state.leases.get(group));
             lease.is_some_and(|lease| lease.holder.is_some())
         };
-        for vip in self.census.handle_round(&heard, results.keys(), is_held) {
+        for vip in self.conflict_detector.handle_round(&heard, results.keys(), is_held) {
             self.probes.push(&self.inputs.pace, Purpose::OtherClusterProbe, vip);
         }
     }
@@ -50,8 +50,8 @@ impl ConnectivityThread {
     /// clusters use. If all VIPs of a lease are blocked, surrenders the lease, so that this
     /// director's adverts and notifications don't claim that it is master.
     pub(super) fn report_other_clusters(&mut self) {
-        wake::if_changed(&self.inputs.clearance, self.census.clearance());
-        let now = self.census.report();
+        wake::if_changed(&self.inputs.clearance, self.conflict_detector.clearance());
+        let now = self.conflict_detector.report();
         let before = std::mem::replace(&mut self.other_clusters, now.clone());
         if before != now {
             self.report_change(before.as_ref(), now.clone());

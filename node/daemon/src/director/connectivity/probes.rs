@@ -84,7 +84,7 @@ impl ConnectivityThread {
         let Probes { backlog, sent, links, error, .. } = &mut self.probes;
         let is_wanted = |purpose, target: &Target| {
             links.contains_key(&target.0)
-                && (purpose == Purpose::GatewayProbe || self.census.is_checking(target))
+                && (purpose == Purpose::GatewayProbe || self.conflict_detector.is_checking(target))
         };
         let due = backlog.take(|lane, purpose| self.inputs.pace.request(lane, purpose), is_wanted);
         for (interface, address) in due {

@@ -14,7 +14,7 @@ use leasehold_dataplane::links::{self, Link};
 use leasehold_dataplane::plan::Bound;
 use leasehold_model::{Config, Zoned};
 use leasehold_node_core::host::serving::Pass;
-use leasehold_node_core::host::yielding::{Claim, ClaimedVips};
+use leasehold_node_core::host::yielding::{ClaimedVips, ForeignBinding};
 use leasehold_node_core::lease::member::yields;
 use tokio::sync::watch;
 
@@ -75,7 +75,7 @@ impl Claims {
             let links = links::list(kernel.addresses.handle()).await.ok();
             for entry in &bound {
                 // In doubt, the other program serves the VIP.
-                let claim = links.as_ref().map_or(Claim::OnLink, |links| {
+                let claim = links.as_ref().map_or(ForeignBinding::OnLink, |links| {
                     claim_on(entry.address, &entry.interface, &vips[&entry.address], links)
                 });
                 let greatest = claimed.entry(entry.address).or_insert(claim);
@@ -98,13 +98,13 @@ fn claim_on(
     interface: &str,
     configured: &[&str],
     links: &BTreeMap<String, Link>,
-) -> Claim {
+) -> ForeignBinding {
     let mut homes = configured.iter().filter_map(|name| links.get(*name));
     let is_link_local = matches!(vip, IpAddr::V6(vip) if vip.is_unicast_link_local());
     let is_on_link = links
         .get(interface)
         .is_some_and(|link| link.up && homes.any(|home| link.serves_vip_of(home, is_link_local)));
-    if is_on_link { Claim::OnLink } else { Claim::OffLink }
+    if is_on_link { ForeignBinding::OnLink } else { ForeignBinding::OffLink }
 }
 
 #[cfg(test)]
@@ -129,7 +129,8 @@ mod tests {
                 all.map(|(name, index, parent)| (name.to_owned(), link(index, parent))).into();
             let in_use = |vip: &str| {
                 all.map(|(name, ..)| {
-                    claim_on(vip.parse().unwrap(), name, &["eth0"], &links) == Claim::OnLink
+                    claim_on(vip.parse().unwrap(), name, &["eth0"], &links)
+                        == ForeignBinding::OnLink
                 })
             };
             assert_eq!(in_use("192.0.2.1"), [false, up, up]);

@@ -20,10 +20,14 @@ pub(crate) async fn read_files(before: &Config, after: &Config, director: &str, 
     let (tracked, mut changed) = (tracked_items(after, director).files, after.files.clone());
     changed.retain(|name, file| {
         let is_same = before.files.get(name).is_some_and(|old| old.file == file.file);
-        // Only a newly tracked file gets its initial value.
-        file.init.take_if(|_| facts.files.contains_key(name));
         tracked.contains_key(name) && !(is_same && facts.files.contains_key(name))
     });
+    for (name, file) in &mut changed {
+        // Only a newly tracked file gets its initial value.
+        if facts.files.contains_key(name) {
+            file.init = None;
+        }
+    }
     facts.files.retain(|name, _| !changed.contains_key(name));
     facts.file_warnings.retain(|name, _| !changed.contains_key(name));
     let read = spawn_blocking(move || {

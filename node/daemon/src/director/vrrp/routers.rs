@@ -10,7 +10,7 @@ use leasehold_dataplane::vrrp::wire::{
 };
 use leasehold_dataplane::vrrp::{Transmitter, VrrpError};
 use leasehold_model::{BootNanos, Epoch, Family, GroupId};
-use leasehold_node_core::host::yielding::{Claim, ClaimedVips, ForeignUse};
+use leasehold_node_core::host::yielding::{ClaimedVips, ForeignBinding, ForeignUse};
 
 use super::probes::Round;
 use crate::director::adverts::AdvertParams;
@@ -30,7 +30,7 @@ pub(super) struct Instance {
     pub(super) logged_master: Option<IpAddr>,
     /// The state of the lease, as last passed to `router`.
     standing: Option<LeaseState>,
-    claimed: Option<Claim>,
+    claimed: Option<ForeignBinding>,
     pub(super) foreign_use: ForeignUse,
 }
 
@@ -158,7 +158,8 @@ impl Routers {
     pub(super) fn take_dirty(&mut self, now: BootNanos) -> BTreeSet<usize> {
         for index in &self.dirty {
             let Instance { router, foreign_use, standing, claimed, .. } = &mut self.all[*index];
-            let is_known = *claimed == Some(Claim::OnLink) || router.foreign_master(now).is_some();
+            let is_known =
+                *claimed == Some(ForeignBinding::OnLink) || router.foreign_master(now).is_some();
             match standing.filter(|_| router.would_yield()) {
                 Some(lease) => foreign_use.handle_state(lease, is_known, now),
                 None => *foreign_use = ForeignUse::default(),

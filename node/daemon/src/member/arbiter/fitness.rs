@@ -46,14 +46,20 @@ impl FitnessTest {
 
     /// Shows that the store takes writes and honours the condition. Returns the median time of a claim,
     /// by the driver [as a director calls it](super::for_director).
-    pub async fn check_claims(&mut self, director: &Arc<dyn Arbiter>) -> Result<Duration, Fault> {
+    pub async fn check_claims(
+        &mut self,
+        director_driver: &Arc<dyn Arbiter>,
+    ) -> Result<Duration, Fault> {
         let mut times = self
-            .with_records(1, async |bare, spare| claim_twice(director, bare, spare).await)
+            .with_records(1, async |bare_driver, spare| {
+                claim_twice(director_driver, bare_driver, spare).await
+            })
             .await?;
         self.with_records(1, claim_deleted).await?;
         while times.len() < TIMED_CLAIMS {
             times.extend(
-                self.with_records(1, async |_, spare| claim_once(director, spare).await).await?,
+                self.with_records(1, async |_, spare| claim_once(director_driver, spare).await)
+                    .await?,
             );
         }
         times.sort();
@@ -118,17 +124,17 @@ async fn claim_once(arbiter: &Arc<dyn Arbiter>, spare: NodeId) -> Result<Duratio
     Ok(start.elapsed())
 }
 
-/// Returns the time of the first claim. The second needs the `bare` driver, since a director does not
+/// Returns the time of the first claim. The second needs `bare_driver`, since a director does not
 /// send a claim that it knows to be lost.
 async fn claim_twice(
-    director: &Arc<dyn Arbiter>,
-    bare: &Arc<dyn Arbiter>,
+    director_driver: &Arc<dyn Arbiter>,
+    bare_driver: &Arc<dyn Arbiter>,
     spare: NodeId,
 ) -> Result<Duration, Fault> {
-    let time = claim_once(director, spare).await?;
+    let time = claim_once(director_driver, spare).await?;
     let won = Record::WonBy(FIRST);
-    require(answer(bare.claim(spare, SECOND)).await?, won, "a record was won twice")?;
-    require(answer(bare.read(spare)).await?, won, "a record has not kept its winner")?;
+    require(answer(bare_driver.claim(spare, SECOND)).await?, won, "a record was won twice")?;
+    require(answer(bare_driver.read(spare)).await?, won, "a record has not kept its winner")?;
     Ok(time)
 }
 
