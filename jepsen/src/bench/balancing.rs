@@ -79,14 +79,14 @@ impl LoadResults {
 
 /// A cluster with real servers, set up for one forwarding method, with or without connection sync.
 #[derive(Debug)]
-pub struct Site {
+pub struct BalancingCluster {
     cluster: Cluster,
     _real: Vec<RealServer>,
     _back: Option<Lan>,
 }
 
-impl Site {
-    pub fn start(kind: Kind, sync: bool) -> Result<Site> {
+impl BalancingCluster {
+    pub fn start(kind: Kind, sync: bool) -> Result<BalancingCluster> {
         let global = if sync {
             "[global]\nlvs_sync_daemon = { interface = \"eth0\", id = 7 }\n"
         } else {
@@ -102,7 +102,11 @@ impl Site {
             let site = NatSite::of(&plan)?;
             let config = format!("{global}{}", NatSite::config("rr", [1, 1, 1], ""));
             site.cluster.apply("toml", &config)?;
-            return Ok(Site { cluster: site.cluster, _real: site.real, _back: Some(site.back) });
+            return Ok(BalancingCluster {
+                cluster: site.cluster,
+                _real: site.real,
+                _back: Some(site.back),
+            });
         }
         let cluster = Cluster::start(&plan)?;
         let (name, mode) = match kind {
@@ -123,7 +127,7 @@ impl Site {
                  lb_algo = \"rr\"\nlb_kind = \"{name}\"\nreal_server = [{servers}]\n"
             ),
         )?;
-        Ok(Site { cluster, _real: real, _back: None })
+        Ok(BalancingCluster { cluster, _real: real, _back: None })
     }
 
     /// Puts the site under load, makes the change, and waits until every member is back.

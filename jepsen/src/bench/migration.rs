@@ -112,7 +112,7 @@ pub fn run(
             "--directors must be between 1 and {DIRECTORS_MAX}, not {directors}"
         )));
     }
-    let mut site = Site::start(binary, directors)?;
+    let mut site = MigrationHosts::start(binary, directors)?;
     let mut all = Vec::new();
     for round in 1..=rounds {
         site.pair()?;
@@ -163,7 +163,7 @@ pub const HEAD: &str = "| step | outage ms, min / median / max | longest observe
     in the cluster | duplicates in the cluster |\n\
     | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |";
 
-struct Site {
+struct MigrationHosts {
     vip: IpAddr,
     cluster: Cluster,
     hosts: [(Host, Port); 2],
@@ -171,8 +171,8 @@ struct Site {
     backup: Option<Keepalived>,
 }
 
-impl Site {
-    fn start(binary: PathBuf, directors: usize) -> Result<Site> {
+impl MigrationHosts {
+    fn start(binary: PathBuf, directors: usize) -> Result<MigrationHosts> {
         let vip =
             VIP.parse().map_err(|_| LabError::Argument(format!("{VIP} is not an IP address")))?;
         let cluster =
@@ -183,7 +183,7 @@ impl Site {
             Ok((host, port))
         };
         let hosts = [host("ka1", 61)?, host("ka2", 62)?];
-        Ok(Site { vip, cluster, hosts, master: None, backup: None })
+        Ok(MigrationHosts { vip, cluster, hosts, master: None, backup: None })
     }
 
     fn observe(&self) -> Result<Observer> {

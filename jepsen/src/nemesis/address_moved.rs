@@ -9,14 +9,14 @@ use std::time::{Duration, Instant};
 use leasehold_lab::LabError;
 use leasehold_random::Random;
 
-use super::{InjectionResult, Injector, Site, Skipped, Target, World, network};
+use super::{ClusterShape, InjectionResult, Injector, Skipped, Target, World, network};
 use crate::history::{Effect, Outcome};
 use crate::workload::document::{Change, QueuedChange};
 
 /// How often to poll whether the address has reached the source instance.
 const POLL_EVERY: Duration = Duration::from_millis(20);
 
-pub(super) fn address(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn address(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let from = random.below(site.instances);
     let to = (from + 1) % site.instances.max(1);
     Box::new(Moved { from, to, serve_for: site.ttl, phase: Phase::Begun })

@@ -6,7 +6,7 @@ use leasehold_lab::relay::Relay;
 use leasehold_lab::{Host, LabError, Lan, Signal, Traffic};
 use leasehold_random::Random;
 
-use super::{InjectionResult, Injector, Kind, Site, Skipped, Target, World, network, pair};
+use super::{ClusterShape, InjectionResult, Injector, Kind, Skipped, Target, World, network, pair};
 use crate::history::{Outcome, WayOut};
 
 type Done = Result<(), LabError>;
@@ -27,7 +27,7 @@ pub(super) fn fault(trouble: Trouble) -> Box<dyn Injector> {
     Box::new(ArbiterFault { trouble, relay: None })
 }
 
-pub(super) fn slow(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn slow(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     fault(Trouble::Slow(random.between(site.ttl / 10, site.ttl * 3)))
 }
 
@@ -37,7 +37,7 @@ pub(super) fn away(random: &mut Random) -> Box<dyn Injector> {
     fault(random.pick(&[Trouble::Killed, Trouble::Unheard(directors), Trouble::CutOff(directors)]))
 }
 
-pub(super) fn any(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn any(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     random.pick(&Kind::OF_AN_ARBITER).draw(random, site)
 }
 

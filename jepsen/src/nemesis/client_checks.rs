@@ -9,7 +9,7 @@ use leasehold_lab::peers::web::{Web, ask};
 use leasehold_lab::{LabError, nanos, until};
 use leasehold_random::Random;
 
-use super::{InjectionResult, Injector, Site, Skipped, World};
+use super::{ClusterShape, InjectionResult, Injector, Skipped, World};
 use crate::check::RETURNS_AFTER_CHECKS_WITHIN;
 use crate::history::{Outcome, WayOut};
 use crate::workload::document::{CHECKED, Change};
@@ -23,13 +23,13 @@ const SETTLES_WITHIN: Duration = Duration::from_secs(30);
 const AFTER_THE_MOVE: (Duration, Duration) = (Duration::from_secs(9), Duration::from_secs(12));
 
 /// The check fails on all directors for a while. Then the holder's web server dies.
-pub(super) fn everywhere(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn everywhere(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let length = random.between(AFTER_THE_MOVE.0, AFTER_THE_MOVE.1);
     FailingCheck::of(Failure::Everywhere(length), random, site)
 }
 
 /// The check fails on the holder until the VIP moves, to a standby whose firewall lacks the port.
-pub(super) fn closed_standby(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn closed_standby(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     FailingCheck::of(Failure::ClosedStandby, random, site)
 }
 
@@ -82,7 +82,7 @@ impl Injector for FailingCheck {
 }
 
 impl FailingCheck {
-    fn of(failure: Failure, random: &mut Random, site: &Site) -> Box<dyn Injector> {
+    fn of(failure: Failure, random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
         let mut order: Vec<usize> = (0..site.directors).collect();
         random.shuffle(&mut order);
         let (servers, closed) = (Vec::new(), Vec::new());

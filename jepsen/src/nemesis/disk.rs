@@ -6,32 +6,32 @@ use leasehold_lab::LabError;
 use leasehold_lab::disk::{Disk, Syncs, Unsynced};
 use leasehold_random::Random;
 
-use super::{InjectionResult, Injector, Site, Skipped, Target, World};
+use super::{ClusterShape, InjectionResult, Injector, Skipped, Target, World};
 use crate::history::{Effect, Outcome};
 
-pub(super) fn full(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn full(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     faulty_disk(DiskFault::Full, random, site)
 }
 
-pub(super) fn stall(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn stall(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     faulty_disk(DiskFault::Stalled, random, site)
 }
 
-pub(super) fn slow(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn slow(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let take = random.between(site.ttl / 50, site.ttl);
     faulty_disk(DiskFault::SlowSyncs(take), random, site)
 }
 
-pub(super) fn failing(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn failing(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let syncs = if random.chance(50) { Syncs::Fail } else { Syncs::FailPermanently };
     faulty_disk(DiskFault::FailingSyncs(syncs), random, site)
 }
 
-pub(super) fn unreadable(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn unreadable(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     faulty_disk(DiskFault::FailingReads, random, site)
 }
 
-pub(super) fn torn(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn torn(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let unsynced = Unsynced::Torn(random.word());
     Box::new(PowerCut {
         unsynced,
@@ -41,13 +41,13 @@ pub(super) fn torn(random: &mut Random, site: &Site) -> Box<dyn Injector> {
     })
 }
 
-pub(super) fn reboot(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn reboot(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let torn = random.chance(50).then(|| random.word());
     let unsynced = torn.map_or(Unsynced::Lost, Unsynced::Torn);
     Box::new(PowerCut { unsynced, machine: true, target: Target::draw(random, site), member: None })
 }
 
-fn faulty_disk(fault: DiskFault, random: &mut Random, site: &Site) -> Box<dyn Injector> {
+fn faulty_disk(fault: DiskFault, random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     Box::new(FaultyDisk { fault, target: Target::draw(random, site), member: None, failed: 0 })
 }
 

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use leasehold_lab::LabError;
 use leasehold_random::Random;
 
-use super::{InjectionResult, Injector, Site, Skipped, Target, World};
+use super::{ClusterShape, InjectionResult, Injector, Skipped, Target, World};
 use crate::history::{Effect, Outcome};
 
-pub(super) fn address_removed(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn address_removed(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     Box::new(AddressRemoved { instance: random.below(site.instances) })
 }
 
-pub(super) fn fence_detached(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn fence_detached(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     Box::new(FenceDetached { target: Target::director(random, site) })
 }
 

@@ -10,10 +10,10 @@ use leasehold_lab::relay::{Impairments, Relay};
 use leasehold_lab::{Host, LabError, Signal};
 use leasehold_random::Random;
 
-use super::{InjectionResult, Injector, Site, Skipped, Target, World};
+use super::{ClusterShape, InjectionResult, Injector, Skipped, Target, World};
 use crate::history::{Effect, Outcome};
 
-pub(super) fn answers(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn answers(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let late = random.between(site.ttl / 8, site.ttl / 3);
     let follow_up = match random.below(4) {
         0 | 1 => FollowUp::CutOff,

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use leasehold_random::Random;
 
-use super::{FENCE_RESTORED_WITHIN, Kind, Site, firewall_outage_max, pair_outage_max};
+use super::{ClusterShape, FENCE_RESTORED_WITHIN, Kind, firewall_outage_max, pair_outage_max};
 
 impl Kind {
     /// Draws the fault's duration.
-    pub(super) fn length(self, random: &mut Random, site: &Site) -> Duration {
+    pub(super) fn length(self, random: &mut Random, site: &ClusterShape) -> Duration {
         let (least, most) = self.length_range(site.ttl);
         random.between(least, most)
     }

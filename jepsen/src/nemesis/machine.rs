@@ -7,10 +7,10 @@ use std::time::Duration;
 use leasehold_lab::{LabError, Process};
 use leasehold_random::Random;
 
-use super::{InjectionResult, Injector, Site, Skipped, Target, World};
+use super::{ClusterShape, InjectionResult, Injector, Skipped, Target, World};
 use crate::history::{Effect, Outcome};
 
-pub(super) fn cpu_starved(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn cpu_starved(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let percent = 3 + random.below(22);
     Box::new(ResourceLimit {
         resource: Resource::Cpu { percent },
@@ -19,13 +19,13 @@ pub(super) fn cpu_starved(random: &mut Random, site: &Site) -> Box<dyn Injector>
     })
 }
 
-pub(super) fn memory_pressure(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn memory_pressure(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let mib = 1 + random.below(16);
     let target = Target::draw(random, site);
     Box::new(ResourceLimit { resource: Resource::Memory { mib }, target, cgroup: None })
 }
 
-pub(super) fn clock_jump(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn clock_jump(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     // The three upper bounds imitate an NTP step, a wrong time zone and an empty clock battery.
     let longest = random.pick(&[10, 12 * 3600, 400 * 24 * 3600]);
     let by = random.between(Duration::from_millis(100), Duration::from_secs(longest));

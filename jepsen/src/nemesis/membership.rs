@@ -4,17 +4,17 @@
 use leasehold_lab::LabError;
 use leasehold_random::Random;
 
-use super::{InjectionResult, Injector, Site, Skipped, Target, World};
+use super::{ClusterShape, InjectionResult, Injector, Skipped, Target, World};
 use crate::history::{Effect, F, Outcome, Process, Voters};
 
 /// The maximum number of attempts to rejoin or promote a member.
 const TRIES_MAX: usize = 5;
 
-pub(super) fn rejoin(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn rejoin(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     Box::new(Member { removed: true, target: Target::draw(random, site), gone: None })
 }
 
-pub(super) fn demote(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn demote(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     Box::new(Member { removed: false, target: Target::draw(random, site), gone: None })
 }
 

@@ -260,7 +260,7 @@ impl Kind {
 
     /// Creates the fault, making all its random choices.
     #[expect(clippy::too_many_lines, reason = "a table of all kinds")]
-    fn draw(self, random: &mut Random, site: &Site) -> Box<dyn Injector> {
+    fn draw(self, random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
         match self {
             Kind::KillDaemon => process::kill(Part::Daemon, random, site),
             Kind::KillGuard => process::kill(Part::Guard, random, site),
@@ -345,7 +345,7 @@ impl Kind {
 
 /// The cluster's size and ttl, which the schedule depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Site {
+pub struct ClusterShape {
     /// The number of directors, which come first in the list of members.
     pub directors: usize,
     /// The number of directors, plus the witness if there is one.

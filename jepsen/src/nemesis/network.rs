@@ -6,42 +6,46 @@ use leasehold_lab::relay::{Impairments, Relay};
 use leasehold_lab::{End, Host, LabError};
 use leasehold_random::Random;
 
-use super::{InjectionResult, Injector, Site, Skipped, Target, World};
+use super::{ClusterShape, InjectionResult, Injector, Skipped, Target, World};
 use crate::history::{Direction, Effect, Outcome};
 
-pub(super) fn link_flap(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn link_flap(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let end = if random.chance(50) { End::Bridge } else { End::Host };
     let target = Target::director(random, site);
     let every = random.between(site.ttl / 10, site.ttl);
     Box::new(LinkFlap { target, end, every, member: None, is_down: false })
 }
 
-pub(super) fn loss(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn loss(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let percent = u8::try_from(5 + random.below(60)).unwrap_or(30);
     Box::new(Loss { target: Target::draw(random, site), percent, member: None })
 }
 
 /// A rate-limited link, which drops the frames that overflow its queue.
-pub(super) fn narrow(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn narrow(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     // Heartbeats alone saturate the slowest link. Only a large configuration saturates the fastest.
     let bytes_per_s = 4_000 << random.below(8);
     relayed(Impairments { bytes_per_s, ..Impairments::default() }, random, site)
 }
 
 /// Bursts of frame loss between long lossless periods.
-pub(super) fn bursts(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn bursts(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let burst_permille = u16::try_from(1 + random.below(60)).unwrap_or(30);
     let burst_frames = u16::try_from(2 + random.below(100)).unwrap_or(30);
     relayed(Impairments { burst_permille, burst_frames, ..Impairments::default() }, random, site)
 }
 
-fn relayed(manners: Impairments, random: &mut Random, site: &Site) -> Box<dyn Injector> {
+fn relayed(manners: Impairments, random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let target = Target::draw(random, site);
     Box::new(Slow { target, manners, seed: random.word(), relays: Vec::new() })
 }
 
 /// Delays and reorders frames, and duplicates `repeated_percent` of them.
-pub(super) fn slow(repeated_percent: u8, random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn slow(
+    repeated_percent: u8,
+    random: &mut Random,
+    site: &ClusterShape,
+) -> Box<dyn Injector> {
     let manners = Impairments {
         delay: random.between(Duration::ZERO, site.ttl / 8),
         jitter: random.between(Duration::from_millis(1), site.ttl / 4),
@@ -51,19 +55,19 @@ pub(super) fn slow(repeated_percent: u8, random: &mut Random, site: &Site) -> Bo
     relayed(manners, random, site)
 }
 
-pub(super) fn halves(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn halves(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     partition(Shape::Halves(order(random, site)), None)
 }
 
-pub(super) fn bridge(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn bridge(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     partition(Shape::Bridge(order(random, site)), None)
 }
 
-pub(super) fn one_way_out(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn one_way_out(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     partition(Shape::Out(Target::draw(random, site)), None)
 }
 
-pub(super) fn one_way_in(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn one_way_in(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     partition(Shape::In(Target::draw(random, site)), None)
 }
 
@@ -71,7 +75,7 @@ pub(super) fn isolate(target: Target) -> Box<dyn Injector> {
     partition(Shape::Alone(target), None)
 }
 
-pub(super) fn flapping(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn flapping(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let every = random.between(site.ttl / 10, site.ttl);
     partition(Shape::Alone(Target::draw(random, site)), Some(every))
 }
@@ -85,7 +89,7 @@ pub(super) fn paths_of(target: Target, world: &World) -> Result<Vec<(usize, usiz
     Shape::Alone(target).paths(world)
 }
 
-fn order(random: &mut Random, site: &Site) -> Vec<usize> {
+fn order(random: &mut Random, site: &ClusterShape) -> Vec<usize> {
     let mut order: Vec<usize> = (0..site.members).collect();
     random.shuffle(&mut order);
     order

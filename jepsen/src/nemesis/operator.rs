@@ -7,7 +7,7 @@ use leasehold_lab::LabError;
 use leasehold_lab::cluster::{BackgroundCommand, MemberCli};
 use leasehold_random::Random;
 
-use super::{InjectionResult, Injector, Site, Skipped, Target, World};
+use super::{ClusterShape, InjectionResult, Injector, Skipped, Target, World};
 use crate::history::{Command, Effect, F, Outcome, Recorder};
 use crate::workload::document::{Change, QueuedChange};
 
@@ -17,22 +17,22 @@ const UNDRAIN_WITHIN: Duration = Duration::from_secs(8);
 /// Without `resume`, a pause lasts into the next faults.
 const PAUSE_FOR: &str = "10s";
 
-pub(super) fn r#move(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn r#move(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let (instance, to) = (random.below(site.instances), random.below(site.directors));
     Box::new(Move { instance, to, choice: random.word(), errand: None })
 }
 
-pub(super) fn drain(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn drain(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let target = Target::director(random, site);
     Box::new(Drain { target, choice: random.word(), errand: None, drained: None })
 }
 
-pub(super) fn pause(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn pause(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let (director, resumes) = (random.below(site.directors), random.chance(50));
     Box::new(Pause { director, resumes, errand: None })
 }
 
-pub(super) fn churn(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn churn(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let (first, then) = match random.below(3) {
         0 => {
             let instance = random.below(site.instances);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_lab::{LabError, Process, Signal};
 use leasehold_random::Random;
 
-use super::{InjectionResult, Injector, Site, Skipped, Target, World};
+use super::{ClusterShape, InjectionResult, Injector, Skipped, Target, World};
 use crate::history::{Effect, Outcome};
 
 /// How long to wait for a daemon to exit after SIGTERM.
@@ -59,7 +59,7 @@ impl Targets {
     }
 }
 
-pub(super) fn kill(part: Part, random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn kill(part: Part, random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let targets = Targets::One(Target::draw(random, site));
     Box::new(Kill { part, targets, down: Vec::new() })
 }
@@ -72,7 +72,7 @@ pub(super) fn kill_all() -> Box<dyn Injector> {
     Box::new(Kill { part: Part::Both, targets: Targets::Everyone, down: Vec::new() })
 }
 
-pub(super) fn stop(part: Part, random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn stop(part: Part, random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let targets = Targets::One(Target::draw(random, site));
     Box::new(Stop { part, targets, stopped: Vec::new() })
 }
@@ -82,12 +82,12 @@ pub(super) fn stop_all() -> Box<dyn Injector> {
     Box::new(Stop { part: Part::Both, targets: Targets::Everyone, stopped: Vec::new() })
 }
 
-pub(super) fn restart(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn restart(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     terminate(Target::draw(random, site))
 }
 
 /// Stops a holder with SIGTERM. Packets of the open flows then reach a host without a daemon.
-pub(super) fn clean_stop(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn clean_stop(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     terminate(Target::Holder(random.below(site.instances)))
 }
 

@@ -9,10 +9,12 @@ use std::time::Duration;
 use leasehold_lab::{AcceptingProgram, LabError};
 use leasehold_random::Random;
 
-use super::{FENCE_RESTORED_WITHIN, InjectionResult, Injector, Site, Skipped, Target, World};
+use super::{
+    ClusterShape, FENCE_RESTORED_WITHIN, InjectionResult, Injector, Skipped, Target, World,
+};
 use crate::history::{Effect, Outcome};
 
-pub(super) fn program_ahead(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn program_ahead(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let target = Target::Holder(random.below(site.instances));
     Box::new(ProgramAhead { target, attached: None, is_killed: false })
 }

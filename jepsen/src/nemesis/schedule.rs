@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold_random::Random;
 
-use super::{Injector, Kind, Site};
+use super::{ClusterShape, Injector, Kind};
 
 /// A set of overlapping faults, and the pause before them.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub struct Planned {
 pub struct Generator {
     random: Random,
     kinds: Vec<Kind>,
-    site: Site,
+    site: ClusterShape,
     /// The kinds that are left in the current shuffled round. Rounds make every kind occur
     /// regularly.
     round: VecDeque<Kind>,
@@ -38,7 +38,7 @@ pub struct Generator {
 impl Generator {
     /// `kinds` must not be empty.
     #[must_use]
-    pub fn new(seed: u64, kinds: &[Kind], site: Site) -> Generator {
+    pub fn new(seed: u64, kinds: &[Kind], site: ClusterShape) -> Generator {
         let mut kinds = kinds.to_vec();
         kinds.sort_unstable();
         kinds.dedup();
@@ -105,7 +105,8 @@ impl Generator {
 mod tests {
     use super::*;
 
-    const SITE: Site = Site { directors: 3, members: 4, instances: 2, ttl: Duration::from_secs(1) };
+    const SITE: ClusterShape =
+        ClusterShape { directors: 3, members: 4, instances: 2, ttl: Duration::from_secs(1) };
 
     fn steps(seed: u64, number: usize) -> Vec<Step> {
         let mut generator = Generator::new(seed, Kind::all(), SITE);

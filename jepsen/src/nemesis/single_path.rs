@@ -3,7 +3,7 @@
 use leasehold_lab::{Host, LabError, Lan, Traffic};
 use leasehold_random::Random;
 
-use super::{InjectionResult, Injector, Site, Skipped, Target, World};
+use super::{ClusterShape, InjectionResult, Injector, Skipped, Target, World};
 use crate::history::Outcome;
 
 /// The frames that carry renewals on the VIPs' links.
@@ -18,7 +18,7 @@ const CHOICES: [(&str, &[Traffic]); 4] = [
     ("TCP and link frames", &[TCP, LINK_FRAMES]),
 ];
 
-pub(super) fn blocked(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn blocked(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let (name, traffic) = CHOICES[random.below(CHOICES.len())];
     Box::new(SinglePath { target: Target::draw(random, site), name, traffic, member: None })
 }

@@ -12,7 +12,7 @@ use leasehold_lab::{Host, LabError, Lan, Observer, Port, until};
 use leasehold_random::Random;
 use serde_json::Value;
 
-use super::Site;
+use super::ClusterShape;
 use crate::history::{Recorder, WayOut};
 use crate::workload::document::{Change, ChangeQueue};
 use crate::workload::register::Shared;
@@ -38,7 +38,7 @@ pub enum Target {
 
 impl Target {
     /// Picks a target, favouring holders and the leader, where faults matter most.
-    pub(super) fn draw(random: &mut Random, site: &Site) -> Target {
+    pub(super) fn draw(random: &mut Random, site: &ClusterShape) -> Target {
         match random.below(4) {
             0 | 1 => Target::Holder(random.below(site.instances)),
             2 => Target::Leader,
@@ -46,7 +46,7 @@ impl Target {
         }
     }
 
-    pub(super) fn director(random: &mut Random, site: &Site) -> Target {
+    pub(super) fn director(random: &mut Random, site: &ClusterShape) -> Target {
         if random.chance(60) {
             Target::Holder(random.below(site.instances))
         } else {
@@ -67,7 +67,7 @@ pub struct Subject {
 pub struct World {
     pub cluster: Cluster,
     pub subjects: Vec<Subject>,
-    pub site: Site,
+    pub site: ClusterShape,
     pub recorder: Arc<Recorder>,
     /// How often each member's daemon was started.
     pub runs: Arc<Vec<AtomicU64>>,
@@ -102,7 +102,7 @@ impl World {
     pub fn new(
         cluster: Cluster,
         subjects: Vec<Subject>,
-        site: Site,
+        site: ClusterShape,
         recorder: Arc<Recorder>,
     ) -> World {
         let runs = cluster.nodes().iter().map(|_| AtomicU64::new(1)).collect();

@@ -15,7 +15,7 @@ use super::testbed::{ERROR_BOUND_NS, INSTANCES, LOGS, Profile, address, folder};
 use super::{HISTORY_MAX, Report, Settings, end, inject_faults};
 use crate::check::{self, Run};
 use crate::history::{Director, Limits, Observations, Recorder, Setup};
-use crate::nemesis::{Active, Kind, Site, Subject, World};
+use crate::nemesis::{Active, ClusterShape, Kind, Subject, World};
 
 /// The faults that apply to keepalived, which has no leader, membership changes, fence or log.
 pub const KEEPALIVED_KINDS: [Kind; 21] = [
@@ -139,7 +139,7 @@ fn world(peer: Peer, logs: PathBuf, recorder: &Arc<Recorder>) -> Result<World, L
     let cluster = Cluster::pair(Pair { version, advert_int, routers, logs: Some(logs) })?;
     let members = cluster.nodes().len();
     let ttl = peer.profile().ttl();
-    let site = Site { directors: members, members, instances: INSTANCES.len(), ttl };
+    let site = ClusterShape { directors: members, members, instances: INSTANCES.len(), ttl };
     Ok(World::new(cluster, subjects, site, Arc::clone(recorder)))
 }
 

@@ -17,7 +17,7 @@ use crate::history::{
     Director, LeaseReport, Limits, Observations, Recorder, Setup, StateReport, Version, WayOut,
 };
 use crate::nemesis::{
-    Active, Kind, LINK_FRAMES, Site, Subject, World, firewall_outage_max, pair_outage_max,
+    Active, ClusterShape, Kind, LINK_FRAMES, Subject, World, firewall_outage_max, pair_outage_max,
 };
 use crate::workload::document::{Document, Layout, Values};
 use crate::workload::register::{Address, Clients, Shared};
@@ -206,7 +206,7 @@ impl Testbed {
         let subjects = subjects
             .map(|((name, ..), vip)| Subject { name: (*name).to_owned(), vip: *vip })
             .collect();
-        let site = Site {
+        let site = ClusterShape {
             directors: settings.directors,
             members: cluster.nodes().len(),
             instances: INSTANCES.len(),

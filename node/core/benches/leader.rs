@@ -20,14 +20,14 @@ use leasehold_node_core::lease::leader::{
     Contact, Leader, LeaderCommand, Leases, Reply, ReportMessage, Settled,
 };
 use leasehold_raft_core::state::Command;
-use site::{DS1, DS2, Site};
+use site::{DS1, DS2, LeaderWithDirectors};
 
 const ROUNDS: usize = 20;
 
 fn main() {
     // Cargo passes `--bench`.
     let count = std::env::args().skip(1).find_map(|word| word.parse().ok()).unwrap_or(3000);
-    let site = Site::new(count);
+    let site = LeaderWithDirectors::new(count);
     println!("{count} instances on three directors; µs, median and longest of {ROUNDS}");
     report(&site, "every director renews", |site| site.run(1));
     report(&site, "one instance is to move", |site| {
@@ -41,7 +41,7 @@ fn main() {
     });
 }
 
-fn report(site: &Site, name: &str, event: impl Fn(&mut Site)) {
+fn report(site: &LeaderWithDirectors, name: &str, event: impl Fn(&mut LeaderWithDirectors)) {
     let mut took = [(); ROUNDS].map(|()| {
         let mut site = site.clone();
         let begun = Instant::now();

@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use leasehold_lab::cluster::{Plan, SOON};
 use leasehold_lab::peers::keepalived::Keepalived;
 use leasehold_lab::{End, Signal, until};
-use leasehold_tests::cloud::{Kind, Measurement, Scenario, Site, plan};
+use leasehold_tests::cloud::{CloudCluster, Kind, Measurement, Scenario, plan};
 
 /// How long keepalived gets to repair a late call.
 const REPAIR_WITHIN: Duration = Duration::from_secs(30);
@@ -28,11 +28,11 @@ fn main() -> Result<()> {
     for kind in kinds {
         for scenario in Scenario::ALL {
             let label = format!("{kind:?} | {scenario:?}");
-            let site = Site::serving(kind, &plan, "")?;
+            let site = CloudCluster::serving(kind, &plan, "")?;
             row(&label, "Leasehold", scenario.run(&site)?, &site, site.cluster.holder("web"))?;
             drop(site);
             if [Scenario::PowerLoss, Scenario::FrozenInCall].contains(&scenario) {
-                let site = Site::unconfigured(kind, &plan)?;
+                let site = CloudCluster::unconfigured(kind, &plan)?;
                 let (measured, master) = with_keepalived(&site, kind, scenario)?;
                 row(&label, "keepalived", measured, &site, Some(master))?;
             }
@@ -45,7 +45,7 @@ fn row(
     label: &str,
     system: &str,
     measured: Measurement,
-    site: &Site,
+    site: &CloudCluster,
     holder: Option<usize>,
 ) -> Result<()> {
     let Measurement { outage, took, requests, attaches } = measured;
@@ -58,7 +58,11 @@ fn row(
 }
 
 /// Also returns the master at the end.
-fn with_keepalived(site: &Site, kind: Kind, scenario: Scenario) -> Result<(Measurement, usize)> {
+fn with_keepalived(
+    site: &CloudCluster,
+    kind: Kind,
+    scenario: Scenario,
+) -> Result<(Measurement, usize)> {
     let first = start(site, kind, 0)?;
     site.wait_until_reached(0)?;
     let second = start(site, kind, 1)?;
@@ -94,7 +98,7 @@ fn with_keepalived(site: &Site, kind: Kind, scenario: Scenario) -> Result<(Measu
     Ok((measured?, 0))
 }
 
-fn start(site: &Site, kind: Kind, director: usize) -> Result<Keepalived> {
+fn start(site: &CloudCluster, kind: Kind, director: usize) -> Result<Keepalived> {
     let script = site.folder.program(&format!("notify{director}"), &site.notify_script(director));
     let config = format!(
         "vrrp_instance web {{\ninterface eth0\nvirtual_router_id 51\npriority {}\n\

@@ -76,14 +76,14 @@ pub fn plan() -> Result<Plan> {
     Ok(Plan { directors: 2, witness: true, cluster_file: true, env, ..Plan::new(find_binary()?) })
 }
 
-pub struct Site {
+pub struct CloudCluster {
     pub cluster: Cluster,
     pub fake: Arc<Fake>,
     pub folder: Folder,
     _parts: (Network, [Server; 2], Vec<Web>),
 }
 
-impl Site {
+impl CloudCluster {
     /// Starts the cluster without an instance.
     pub fn unconfigured(kind: Kind, plan: &Plan) -> Result<Self> {
         let cluster = Cluster::start(plan)?;

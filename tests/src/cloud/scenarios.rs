@@ -10,7 +10,7 @@ use anyhow::{Result, ensure};
 use leasehold_lab::cluster::Fault;
 use leasehold_lab::{Process, Program, find_binary};
 
-use super::{INSTANCE, Refusal, Site, WAIT_MAX};
+use super::{CloudCluster, INSTANCE, Refusal, WAIT_MAX};
 
 /// The client connects this often, and waits as long for each connection.
 const CLIENT_INTERVAL: Duration = Duration::from_millis(10);
@@ -51,7 +51,7 @@ impl Scenario {
         Self::ProviderDown,
     ];
 
-    pub fn run(self, site: &Site) -> Result<Measurement> {
+    pub fn run(self, site: &CloudCluster) -> Result<Measurement> {
         let fake = &site.fake;
         let fail_over = |fault: &dyn Fn() -> Result<()>| {
             site.measure(|| fault().and_then(|()| site.wait_until_served_by(1)))
@@ -85,7 +85,7 @@ impl Scenario {
 }
 
 /// Measures from the moment at which ds2 wakes.
-fn frozen_in_call(site: &Site) -> Result<Measurement> {
+fn frozen_in_call(site: &CloudCluster) -> Result<Measurement> {
     site.fake.hold_calls_of(Some(1));
     let _command = site.begin_move()?;
     site.wait_until("the call", || site.fake.state().is_holding_call)?;
@@ -105,7 +105,7 @@ fn frozen_in_call(site: &Site) -> Result<Measurement> {
 
 /// Lasts until the holder would give way to a standby with access. The lease must not change, even
 /// when the provider is back.
-fn refuse_all(site: &Site, refusal: Refusal) -> Result<()> {
+fn refuse_all(site: &CloudCluster, refusal: Refusal) -> Result<()> {
     let epoch = || site.status()["instances"][0]["epoch"].clone();
     let before = epoch();
     site.fake.state().refusals = [Some(refusal); 2];
@@ -119,7 +119,7 @@ fn refuse_all(site: &Site, refusal: Refusal) -> Result<()> {
     site.wait_until_served_by(0)
 }
 
-impl Site {
+impl CloudCluster {
     /// Runs `move` without waiting for the provider.
     pub fn begin_move(&self) -> Result<Process> {
         let ds1 = &self.cluster.nodes()[0];

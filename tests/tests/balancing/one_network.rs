@@ -50,13 +50,13 @@ fn serve(host: &Host, port: u16) -> Result<()> {
     Ok(())
 }
 
-struct Site {
+struct OneNetworkCluster {
     cluster: Cluster,
     config: String,
     _real_servers: Vec<Host>,
 }
 
-impl Site {
+impl OneNetworkCluster {
     fn start(config: &str) -> Result<Self> {
         let plan = Plan {
             directors: 2,
@@ -183,8 +183,8 @@ fn own_real_servers(global: &str, forwarding: &str) -> String {
     )
 }
 
-fn nftables_site() -> Result<Site> {
-    Site::start(&own_real_servers("dataplane = \"nftables\"", "source_nat = true"))
+fn nftables_site() -> Result<OneNetworkCluster> {
+    OneNetworkCluster::start(&own_real_servers("dataplane = \"nftables\"", "source_nat = true"))
 }
 
 #[test]
@@ -203,7 +203,7 @@ fn through_a_failover_with_ipvs() -> Result<()> {
             &["--all", "nft_ct", "nft_masq", "nft_chain_nat", "ip_vs_rr", "ip_vs_wlc"],
         )?;
         // With connection sync the standby has the services too, which is when DR packets circle.
-        let mut site = Site::start(&own_real_servers(
+        let mut site = OneNetworkCluster::start(&own_real_servers(
             "lvs_sync_daemon = { interface = \"eth0\", id = 5 }",
             "lb_kind = \"DR\"",
         ))?;

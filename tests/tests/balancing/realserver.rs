@@ -9,22 +9,22 @@ use leasehold_lab::{Host, LabError, Lan, Result, find_binary};
 const VIP: &str = "10.77.0.100";
 
 /// A real server, a client on its network, and the real server's state directory.
-struct Site {
+struct RealServerHost {
     host: Host,
     client: Host,
     _lan: Lan,
     state: PathBuf,
 }
 
-impl Site {
-    fn new() -> Result<Site> {
+impl RealServerHost {
+    fn new() -> Result<RealServerHost> {
         let lan = Lan::new("service", "10.77.0.0/24", None)?;
         let (host, client) = (Host::new("rs1")?, Host::new("client")?);
         lan.attach(&host, "eth0", 7)?;
         lan.attach(&client, "eth0", 50)?;
         host.ip("route add default via 10.77.0.1 metric 100")?;
         let state = std::env::temp_dir().join(format!("leasehold-{}", host.namespace()));
-        Ok(Site { host, client, _lan: lan, state })
+        Ok(RealServerHost { host, client, _lan: lan, state })
     }
 
     fn run(&self, args: &str) -> Result<String> {
@@ -55,14 +55,14 @@ impl Site {
     }
 }
 
-impl Drop for Site {
+impl Drop for RealServerHost {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.state);
     }
 }
 
 /// Asserts that the real server accepts packets for the VIP, but ignores ARP requests for the VIP.
-fn accepts_packets_without_arp(site: &Site) -> Result<()> {
+fn accepts_packets_without_arp(site: &RealServerHost) -> Result<()> {
     assert!(!site.gets_arp_reply(), "nobody may answer for the VIP");
     let port = site.host.ip("-o link show dev eth0")?;
     let mac = port.split("link/ether ").nth(1).and_then(|rest| rest.split(' ').next());
@@ -74,7 +74,7 @@ fn accepts_packets_without_arp(site: &Site) -> Result<()> {
 
 #[test]
 fn dr_accepts_packets_without_arp_and_is_fully_undone() -> Result<()> {
-    let site = Site::new()?;
+    let site = RealServerHost::new()?;
     let before = site.dump()?;
     let printed = site.run(&format!("up --vip {VIP} --mode dr --print"))?;
     assert_eq!(site.dump()?, before, "printing changes nothing");
@@ -92,7 +92,7 @@ fn dr_accepts_packets_without_arp_and_is_fully_undone() -> Result<()> {
 /// carried out.
 #[test]
 fn an_interrupted_setup_is_fully_undone() -> Result<()> {
-    let site = Site::new()?;
+    let site = RealServerHost::new()?;
     let before = site.dump()?;
     let commands = site.run(&format!("up --vip {VIP} --mode dr --print"))?;
     let commands: Vec<&str> = commands.lines().collect();
@@ -131,7 +131,7 @@ fn undo(host: &Host, command: &str) -> Result<()> {
 
 #[test]
 fn down_keeps_settings_that_another_vip_needs_or_another_program_changed() -> Result<()> {
-    let site = Site::new()?;
+    let site = RealServerHost::new()?;
     let before = site.dump()?;
     site.run(&format!("up --vip {VIP} --vip 10.77.0.101 --mode dr"))?;
     site.run(&format!("down --vip {VIP}"))?;
@@ -150,7 +150,7 @@ fn down_keeps_settings_that_another_vip_needs_or_another_program_changed() -> Re
 
 #[test]
 fn nat_restores_the_old_default_route() -> Result<()> {
-    let site = Site::new()?;
+    let site = RealServerHost::new()?;
     let before = site.dump()?;
     site.run(&format!("up --vip {VIP} --mode nat --gateway 10.77.0.254"))?;
     assert_eq!(site.host.ip("route show default")?.trim(), "default via 10.77.0.254 dev eth0");
@@ -168,7 +168,7 @@ fn nat_restores_the_old_default_route() -> Result<()> {
 #[test]
 fn tun_has_a_tunnel_or_reports_the_missing_module() -> Result<()> {
     if !inside() {
-        let site = Site::new()?;
+        let site = RealServerHost::new()?;
         let before = site.dump()?;
         let refused = site.run(&format!("up --vip {VIP} --mode tun"));
         if let Err(refused) = refused {
@@ -179,7 +179,7 @@ fn tun_has_a_tunnel_or_reports_the_missing_module() -> Result<()> {
         }
     }
     with_module("ipip", || {
-        let site = Site::new()?;
+        let site = RealServerHost::new()?;
         let before = site.dump()?;
         site.run(&format!("up --vip {VIP} --mode tun"))?;
         accepts_packets_without_arp(&site)?;
@@ -192,7 +192,7 @@ fn tun_has_a_tunnel_or_reports_the_missing_module() -> Result<()> {
 
 #[test]
 fn invalid_arguments_are_refused_and_change_nothing() -> Result<()> {
-    let site = Site::new()?;
+    let site = RealServerHost::new()?;
     site.host.ip(&format!("addr add {VIP}/24 dev eth0"))?;
     let before = site.dump()?;
     let refused = |args: &str| site.run(args).expect_err("it can't be").to_string();

@@ -17,12 +17,12 @@ const QUORUM_LOST: &str = "quorum lost";
 const ALERT_WITHIN: Duration = Duration::from_secs(60);
 
 /// An armed pair whose arbiter is the packaged script, on a directory that both see. ds1 holds the VIP.
-struct Site {
+struct ArmedPair {
     cluster: Cluster,
     folder: Folder,
 }
 
-impl Site {
+impl ArmedPair {
     fn start(settings: &str) -> Result<Self> {
         let plan = Plan { directors: 2, cluster_file: true, ..Plan::new(find_binary()?) };
         let (mut cluster, folder) = (Cluster::start(&plan)?, Folder::readable());
@@ -109,7 +109,7 @@ fn a_lost_arbiter_is_an_alert_and_a_third_member_replaces_it() -> Result<()> {
     let (sink, alerts) = pipes.pipe("alerts");
     let script = format!("#!/bin/sh\necho $LEASEHOLD_STATE $LEASEHOLD_TEXT >{}\n", sink.display());
     let script = programs.program("alert", &script);
-    let mut site = Site::start(&format!("[global.alerts]\nalert_script = {script:?}"))?;
+    let mut site = ArmedPair::start(&format!("[global.alerts]\nalert_script = {script:?}"))?;
     let status = site.cluster.eventually_prints(0, &["status"], "survives 1 more failure")?;
     assert!(!status.contains("witness") && !status.contains("not armed"), "{status}");
     site.cluster.eventually_prints(0, &["explain", INSTANCE], "if ds1 fails, ds2 takes over")?;
@@ -142,7 +142,7 @@ fn a_lost_arbiter_is_an_alert_and_a_third_member_replaces_it() -> Result<()> {
 
 #[test]
 fn a_move_keeps_the_votes_and_a_drain_a_stop_and_a_removal_need_no_claim() -> Result<()> {
-    let mut site = Site::start("")?;
+    let mut site = ArmedPair::start("")?;
     site.cluster.cli(0, &["move", INSTANCE, "--to", "ds2"])?;
     assert_eq!(site.votes(0), [true, true]);
     let drained = site.cluster.cli(1, &["drain"])?;
@@ -170,7 +170,7 @@ fn a_move_keeps_the_votes_and_a_drain_a_stop_and_a_removal_need_no_claim() -> Re
 
 #[test]
 fn a_lone_director_serves_once_the_change_of_its_arbiter_is_undone() -> Result<()> {
-    let mut site = Site::start("")?;
+    let mut site = ArmedPair::start("")?;
     site.stop_arbiter()?;
     site.kill(0)?;
     site.cluster.eventually_prints(1, &["status"], "the arbiter fails too")?;
@@ -197,7 +197,7 @@ fn a_lone_director_serves_once_the_change_of_its_arbiter_is_undone() -> Result<(
 #[test]
 fn recover_claims_the_spare_vote_once_it_is_confirmed_and_works_without_the_arbiter() -> Result<()>
 {
-    let mut site = Site::start("")?;
+    let mut site = ArmedPair::start("")?;
     let losses = site.count_logged(1, QUORUM_LOST)?;
     site.kill(0)?;
     site.cluster.wait_for("the takeover", |this| this.holder(INSTANCE).filter(|new| *new == 1))?;

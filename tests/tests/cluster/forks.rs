@@ -15,13 +15,13 @@ const OTHER_VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 101));
 const CLOSED_WITHIN: Duration = Duration::from_secs(2);
 const CHANGE: &str = "advert_int_ms = 3000";
 
-struct Site {
+struct ClusterWithBackups {
     observer: Observer,
     cluster: Cluster,
     backups: Scratch,
 }
 
-impl Site {
+impl ClusterWithBackups {
     /// ds1 is the preferred director.
     fn start(directors: usize, witness: bool) -> Result<Self> {
         let plan =
@@ -142,7 +142,7 @@ impl Site {
 
 #[test]
 fn one_of_three_that_is_restored_from_a_cold_backup_catches_up() -> Result<()> {
-    let mut site = Site::start(3, false)?;
+    let mut site = ClusterWithBackups::start(3, false)?;
     site.back_up_last()?;
     site.change(0)?;
     site.restore(2)?;
@@ -157,7 +157,7 @@ fn one_of_three_that_is_restored_from_a_cold_backup_catches_up() -> Result<()> {
 
 #[test]
 fn a_restored_sole_voter_yields_to_a_majority_and_keeps_its_configuration() -> Result<()> {
-    let mut site = Site::start(3, false)?;
+    let mut site = ClusterWithBackups::start(3, false)?;
     site.cluster.cli(0, &["quorum", "dynamic"])?;
     site.back_up_last()?;
     site.change(0)?;
@@ -178,7 +178,7 @@ fn a_restored_sole_voter_yields_to_a_majority_and_keeps_its_configuration() -> R
 
 #[test]
 fn a_forked_pair_prefers_the_side_with_changes_even_if_only_the_link_connects_them() -> Result<()> {
-    let mut site = Site::start(2, false)?;
+    let mut site = ClusterWithBackups::start(2, false)?;
     site.back_up_last()?;
     site.restore(1)?;
     site.cluster.run(1)?;
@@ -191,7 +191,7 @@ fn a_forked_pair_prefers_the_side_with_changes_even_if_only_the_link_connects_th
 
 #[test]
 fn the_old_voter_yields_to_the_recovered_cluster_for_good() -> Result<()> {
-    let mut site = Site::start(2, false)?;
+    let mut site = ClusterWithBackups::start(2, false)?;
     site.cut_off(0)?;
     site.cluster.stop(1)?;
     let unsent = site.cluster.nodes()[1].host.run("ss", &["-Htn", "dport = :7400"])?;
@@ -212,7 +212,7 @@ fn the_old_voter_yields_to_the_recovered_cluster_for_good() -> Result<()> {
 
 #[test]
 fn a_recovery_from_an_old_backup_does_not_stop_the_cluster() -> Result<()> {
-    let mut site = Site::with_a_lost_drill()?;
+    let mut site = ClusterWithBackups::with_a_lost_drill()?;
     assert!(!site.cluster.cli(0, &["events"])?.contains("this side has yielded"));
     // The drill can be repeated on the same host.
     site.restore(1)?;
@@ -222,7 +222,7 @@ fn a_recovery_from_an_old_backup_does_not_stop_the_cluster() -> Result<()> {
 #[test]
 fn a_wrong_verdict_is_overruled_without_a_second_answerer_and_the_loser_can_take_another_vip()
 -> Result<()> {
-    let site = Site::with_a_lost_drill()?;
+    let site = ClusterWithBackups::with_a_lost_drill()?;
     let (observer, since_ns) =
         (site.cluster.lan.observe(&site.cluster.client, &[OTHER_VIP])?, now_ns());
     let fork = site.overrule(1)?;
@@ -242,7 +242,7 @@ fn a_wrong_verdict_is_overruled_without_a_second_answerer_and_the_loser_can_take
 
 #[test]
 fn a_side_that_has_lost_twice_is_told_of_the_second_command_and_then_serves() -> Result<()> {
-    let mut site = Site::with_a_lost_drill()?;
+    let mut site = ClusterWithBackups::with_a_lost_drill()?;
     let first = site.lost_fork(1)?;
     site.cluster.stop(0)?;
     site.recover(0, "ds2\n")?;
@@ -261,7 +261,7 @@ fn a_side_that_has_lost_twice_is_told_of_the_second_command_and_then_serves() ->
 
 #[test]
 fn a_renumbered_copy_of_the_winner_gives_the_loser_nothing_back() -> Result<()> {
-    let mut site = Site::with_a_lost_drill()?;
+    let mut site = ClusterWithBackups::with_a_lost_drill()?;
     // The winner's host plays the copy. The loser can't know whether the winner runs elsewhere.
     site.cluster.stop(0)?;
     site.cut_off(0)?;
@@ -278,7 +278,7 @@ fn a_renumbered_copy_of_the_winner_gives_the_loser_nothing_back() -> Result<()> 
 
 #[test]
 fn a_copy_with_another_vip_serves_beside_the_original_and_never_takes_its_vip() -> Result<()> {
-    let mut site = Site::start(2, false)?;
+    let mut site = ClusterWithBackups::start(2, false)?;
     site.back_up_last()?;
     site.restore(1)?;
     site.cluster.run(1)?;
@@ -302,7 +302,7 @@ fn a_copy_with_another_vip_serves_beside_the_original_and_never_takes_its_vip() 
 
 #[test]
 fn a_copy_with_another_vip_but_the_same_virtual_mac_serves_once_it_has_its_own() -> Result<()> {
-    let mut site = Site::start(2, false)?;
+    let mut site = ClusterWithBackups::start(2, false)?;
     site.cluster.cli(0, &["instance", "set", INSTANCE, "use_vmac=true"])?;
     site.back_up_last()?;
     site.restore(1)?;
@@ -322,7 +322,7 @@ fn a_copy_with_another_vip_but_the_same_virtual_mac_serves_once_it_has_its_own()
 
 #[test]
 fn recover_takes_a_newer_configuration_from_the_witness() -> Result<()> {
-    let mut site = Site::start(2, true)?;
+    let mut site = ClusterWithBackups::start(2, true)?;
     site.cluster.cli(0, &["quorum", "dynamic"])?;
     (1..3).try_for_each(|member| site.cluster.stop(member))?;
     site.cluster.run(2)?;

@@ -12,12 +12,12 @@ use super::copies::copy;
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
 
 /// A cluster that serves the VIP from ds1, and a snapshot of each member.
-struct Site {
+struct ClusterWithSnapshots {
     cluster: Cluster,
     snapshots: Scratch,
 }
 
-impl Site {
+impl ClusterWithSnapshots {
     fn new(cluster: Cluster) -> Result<Self> {
         cluster
             .apply("toml", &(instance(INSTANCE, 88, &[VIP]) + "director.ds1.priority = 150\n"))?;
@@ -85,7 +85,10 @@ impl Site {
 
 #[test]
 fn the_restored_voter_of_a_pair_gets_the_later_changes_from_the_standby() -> Result<()> {
-    let mut site = Site::new(Cluster::start(&Plan { directors: 2, ..Plan::new(find_binary()?) })?)?;
+    let mut site = ClusterWithSnapshots::new(Cluster::start(&Plan {
+        directors: 2,
+        ..Plan::new(find_binary()?)
+    })?)?;
     site.change(3000)?;
     site.wait_for_change(1, 3000)?;
     site.kill(&[0, 1])?;
@@ -98,8 +101,8 @@ fn the_restored_voter_of_a_pair_gets_the_later_changes_from_the_standby() -> Res
 }
 
 /// ds3 has the change to 3000, and has only heard of the next. Then ds1 and ds2 lose power.
-fn with_a_change_that_the_survivor_lacks() -> Result<Site> {
-    let mut site = Site::new(Cluster::start(&Plan::new(find_binary()?))?)?;
+fn with_a_change_that_the_survivor_lacks() -> Result<ClusterWithSnapshots> {
+    let mut site = ClusterWithSnapshots::new(Cluster::start(&Plan::new(find_binary()?))?)?;
     // The leadership stays with ds2, because ds3 holds no fewer leases.
     site.cluster.wait_for("ds2 to lead", |this| this.leader().filter(|at| *at == 1))?;
     site.change(3000)?;
@@ -141,7 +144,7 @@ fn a_quorum_that_awaits_the_change_of_a_lost_member_can_be_recovered() -> Result
 fn restored_directors_take_no_unsigned_change_from_the_witness() -> Result<()> {
     let cluster =
         Cluster::start(&Plan { directors: 2, witness: true, ..Plan::new(find_binary()?) })?;
-    let mut site = Site::new(cluster)?;
+    let mut site = ClusterWithSnapshots::new(cluster)?;
     for member in 0..2 {
         site.cluster.stop(member)?;
         std::fs::remove_file(site.cluster.nodes()[member].data_dir.join("ca-key.pem"))

@@ -13,13 +13,13 @@ const NAMES: &str = "mail.example.org hooks.slack.com ntfy.sh monitor.example.or
 const WITHIN: Duration = Duration::from_secs(60);
 
 /// Two directors and a witness. The client's host has all servers of the manual's examples.
-struct Site {
+struct AlertingCluster {
     servers: Process,
     cluster: Cluster,
     folder: Folder,
 }
 
-impl Site {
+impl AlertingCluster {
     fn start() -> Result<Self> {
         let env = &[("SSL_CERT_FILE", "/etc/trusted.pem")];
         let cluster = Cluster::start(&Plan {
@@ -98,7 +98,7 @@ fn example(setting: &str) -> String {
 
 #[test]
 fn a_lost_member_a_lost_quorum_and_the_end_are_each_mailed_once() -> Result<()> {
-    let mut site = Site::start()?;
+    let mut site = AlertingCluster::start()?;
     let holder = site.apply(&example("smtp_server"))?;
     let (survivor, witness) = (1 - holder, 2);
     site.cluster.daemon(witness)?.freeze_tree()?;
@@ -133,7 +133,7 @@ fn a_lost_member_a_lost_quorum_and_the_end_are_each_mailed_once() -> Result<()> 
 
 #[test]
 fn an_alert_outlasts_its_leader_and_leaves_by_the_member_that_reaches_the_relay() -> Result<()> {
-    let mut site = Site::start()?;
+    let mut site = AlertingCluster::start()?;
     site.apply(&example("smtp_server"))?;
     for node in site.cluster.nodes() {
         node.host.ip(&format!("route add unreachable {SERVER}"))?;
@@ -156,7 +156,7 @@ fn an_alert_outlasts_its_leader_and_leaves_by_the_member_that_reaches_the_relay(
 
 #[test]
 fn every_channel_gets_the_test_the_alert_and_its_end() -> Result<()> {
-    let site = Site::start()?;
+    let site = AlertingCluster::start()?;
     let (cluster, pipes) = (&site.cluster, Folder::writable());
     fs::write(
         site.folder.join("alertmanager.yml"),
@@ -216,7 +216,7 @@ fn every_channel_gets_the_test_the_alert_and_its_end() -> Result<()> {
 
 #[test]
 fn the_test_names_each_failure_and_no_secret() -> Result<()> {
-    let site = Site::start()?;
+    let site = AlertingCluster::start()?;
     let (cluster, login) = (&site.cluster, example("smtp_user"));
     let slack = example("slack").replace("[global.alerts]", "");
     site.apply(&format!("{}smtp_tls = \"implicit\"{slack}", login.replace(":587", ":465")))?;

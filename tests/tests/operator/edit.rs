@@ -7,13 +7,13 @@ use leasehold_lab::{Result, find_binary};
 
 /// A site's keepalived.conf for each director, and the commands that produce the same
 /// configuration.
-struct Site {
+struct ExampleConfig {
     keepalived: fn(&str, &str, u8) -> String,
     commands: &'static [&'static str],
 }
 
 /// A TUN site with TCP checks, and a different router id and priority on each director.
-const TUNNELS: Site = Site {
+const TUNNELS: ExampleConfig = ExampleConfig {
     keepalived: |director, state, priority| {
         let real = |address: &str| {
             format!(
@@ -47,7 +47,7 @@ const TUNNELS: Site = Site {
 };
 
 /// A DR site with weights, and an address without a prefix.
-const DIRECT: Site = Site {
+const DIRECT: ExampleConfig = ExampleConfig {
     keepalived: |_, state, priority| {
         let real = |address: &str| {
             format!(
@@ -86,7 +86,7 @@ fn refused(cluster: &Cluster, line: &str) -> String {
 }
 
 /// The document that results from importing the site's keepalived.conf files.
-fn imported(cluster: &Cluster, site: &Site) -> Result<String> {
+fn imported(cluster: &Cluster, site: &ExampleConfig) -> Result<String> {
     let directory = cluster.nodes()[0].data_dir.parent().expect("a parent").to_owned();
     let files = [("ds1", "MASTER", 100), ("ds2", "BACKUP", 90)].map(|(name, state, priority)| {
         let file = directory.join(format!("{name}.conf"));

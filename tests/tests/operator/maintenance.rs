@@ -30,13 +30,13 @@ virtual_ipaddress = ['192.0.2.1/32']
 shared = true
 ";
 
-struct Site {
+struct HaproxyPair {
     proxies: [Option<Process>; 2],
     cluster: Cluster,
     folder: Folder,
 }
 
-impl Site {
+impl HaproxyPair {
     /// ds1 has the higher priority, and the VIP.
     fn start(plan: Plan, tracking: &str) -> Result<Self> {
         let cluster = Cluster::start(&Plan { directors: 2, ..plan })?;
@@ -94,7 +94,8 @@ impl Site {
 
 #[test]
 fn a_dead_service_on_the_standby_degrades_the_cluster_and_forbids_the_holders_stop() -> Result<()> {
-    let mut site = Site::start(Plan { witness: true, ..Plan::new(find_binary()?) }, BY_SCRIPT)?;
+    let mut site =
+        HaproxyPair::start(Plan { witness: true, ..Plan::new(find_binary()?) }, BY_SCRIPT)?;
     for (member, node) in site.cluster.nodes().iter().enumerate() {
         let answer = site.run(member, "ok-to-stop --wait")?;
         assert!(answer.starts_with(&format!("ok to stop {}:", node.name)), "{answer}");
@@ -134,7 +135,7 @@ fn a_dead_service_on_the_standby_degrades_the_cluster_and_forbids_the_holders_st
 
 #[test]
 fn a_pair_may_stop_its_voter_unless_a_role_or_the_last_share_is_there() -> Result<()> {
-    let mut site = Site::start(Plan::new(find_binary()?), BY_ENDPOINT)?;
+    let mut site = HaproxyPair::start(Plan::new(find_binary()?), BY_ENDPOINT)?;
     site.apply(&format!("{SHARED}{BY_ENDPOINT}"))?;
     site.run(0, "ok-to-stop --wait")?;
     site.stop_proxy(1)?;
@@ -160,13 +161,13 @@ fn a_pair_may_stop_its_voter_unless_a_role_or_the_last_share_is_there() -> Resul
 #[test]
 fn a_pause_outlasts_its_leader_and_ends_on_time_whatever_the_wall_clocks_say() -> Result<()> {
     let plan = Plan { witness: true, wall_clocks: true, ..Plan::new(find_binary()?) };
-    let mut site = Site::start(plan, BY_ENDPOINT)?;
-    let shift = |site: &Site, by_ns| {
+    let mut site = HaproxyPair::start(plan, BY_ENDPOINT)?;
+    let shift = |site: &HaproxyPair, by_ns| {
         let mut nodes = site.cluster.nodes().iter();
         nodes.try_for_each(|node| node.wall_clock().expect("the plan has them").shift(by_ns))
     };
     let epoch =
-        |site: &Site| site.cluster.instance(INSTANCE).expect("the instance")["epoch"].take();
+        |site: &HaproxyPair| site.cluster.instance(INSTANCE).expect("the instance")["epoch"].take();
     let before = epoch(&site);
     site.refuses(0, "pause 8d", "at most 7 days")?;
     site.refuses(WITNESS, "pause 1h", "run this on a director")?;
@@ -201,7 +202,8 @@ fn a_pause_outlasts_its_leader_and_ends_on_time_whatever_the_wall_clocks_say() -
 
 #[test]
 fn a_lost_interface_a_drain_and_a_death_move_a_paused_vip() -> Result<()> {
-    let site = Site::start(Plan { witness: true, ..Plan::new(find_binary()?) }, BY_ENDPOINT)?;
+    let site =
+        HaproxyPair::start(Plan { witness: true, ..Plan::new(find_binary()?) }, BY_ENDPOINT)?;
     let (cluster, nodes) = (&site.cluster, site.cluster.nodes());
     for node in &nodes[..2] {
         node.host.ip("link add uplink up type veth peer name switch")?;

@@ -3,7 +3,7 @@
 use std::fs;
 
 use anyhow::Result;
-use leasehold_tests::cloud::{DELAY, Kind, Refusal, SECRET, Scenario, Site, plan};
+use leasehold_tests::cloud::{CloudCluster, DELAY, Kind, Refusal, SECRET, Scenario, plan};
 use leasehold_tests::http::wait_for_metric;
 use leasehold_tests::{Folder, wait_for_recorded_outage};
 
@@ -11,7 +11,7 @@ use leasehold_tests::{Folder, wait_for_recorded_outage};
 const QUICK: &str = "interval_ms = 500\ntimeout_ms = 2500\n";
 
 fn follows_the_lease(kind: Kind) -> Result<()> {
-    let site = Site::serving(kind, &plan()?, "")?;
+    let site = CloudCluster::serving(kind, &plan()?, "")?;
     let mut late = Scenario::FrozenInCall.run(&site)?;
     // On a slow machine, a call is repeated before it takes effect.
     late.attaches.dedup();
@@ -56,7 +56,7 @@ fn a_commands_address_follows_the_lease() -> Result<()> {
 
 #[test]
 fn a_served_instance_moves_only_if_the_holder_alone_lacks_access() -> Result<()> {
-    let site = Site::serving(Kind::Command, &plan()?, QUICK)?;
+    let site = CloudCluster::serving(Kind::Command, &plan()?, QUICK)?;
     assert!(Scenario::ProviderDown.run(&site)?.attaches.is_empty());
     assert_eq!(Scenario::ExpiredOnHolder.run(&site)?.attaches, [1]);
     Ok(())
@@ -69,7 +69,7 @@ fn a_director_that_cannot_attach_gives_the_instance_back_and_no_credential_shows
     {
         let mut plan = plan()?;
         plan.run.extend(["--log-level", "debug"]);
-        let site = Site::serving(kind, &plan, "")?;
+        let site = CloudCluster::serving(kind, &plan, "")?;
         site.fake.state().refusals[1] = Some(Refusal::ReadOnly);
         assert!(site.cli("move web --to ds2").is_err());
         let status = site.cluster.eventually_prints(0, &["status"], answer)?;
@@ -85,7 +85,7 @@ fn a_director_that_cannot_attach_gives_the_instance_back_and_no_credential_shows
 
 #[test]
 fn a_drained_director_serves_on_if_the_address_cannot_leave_it() -> Result<()> {
-    let site = Site::serving(Kind::AwsPrivate, &plan()?, "")?;
+    let site = CloudCluster::serving(Kind::AwsPrivate, &plan()?, "")?;
     site.fake.state().refusals[1] = Some(Refusal::ReadOnly);
     assert!(site.cli("drain ds1").is_err());
     site.wait_until("the failure", || site.severity(1, "cloud_failed").is_some())?;
@@ -94,7 +94,7 @@ fn a_drained_director_serves_on_if_the_address_cannot_leave_it() -> Result<()> {
 
 #[test]
 fn an_added_vip_that_nobody_can_attach_leaves_the_other_served() -> Result<()> {
-    let site = Site::serving(Kind::AwsPrivate, &plan()?, "")?;
+    let site = CloudCluster::serving(Kind::AwsPrivate, &plan()?, "")?;
     let config = site.config().replace("director.ds1.priority = 200\n", "");
     let config =
         config.replace("virtual_ipaddress = [", "virtual_ipaddress = [\"192.168.1.99/24\", ");
@@ -109,7 +109,7 @@ fn an_added_vip_that_nobody_can_attach_leaves_the_other_served() -> Result<()> {
 #[test]
 fn without_a_provider_the_instance_returns_to_a_restarted_director_that_has_the_address()
 -> Result<()> {
-    let mut site = Site::serving(Kind::Command, &plan()?, QUICK)?;
+    let mut site = CloudCluster::serving(Kind::Command, &plan()?, QUICK)?;
     site.cli("move web --to ds2")?;
     let record = site.cluster.nodes()[1].data_dir.join("attachments.json");
     site.wait_until("the record", || record.exists())?;
@@ -123,7 +123,7 @@ fn without_a_provider_the_instance_returns_to_a_restarted_director_that_has_the_
 #[test]
 fn a_standby_finds_out_that_it_may_only_read() -> Result<()> {
     for kind in [Kind::AwsElastic, Kind::Hetzner] {
-        let site = Site::unconfigured(kind, &plan()?)?;
+        let site = CloudCluster::unconfigured(kind, &plan()?)?;
         site.fake.state().refusals[0] = Some(Refusal::ReadOnly);
         site.cli("drain ds1")?;
         site.cluster.apply("toml", &site.config())?;
@@ -141,7 +141,7 @@ fn a_mistyped_setting_is_refused() -> Result<()> {
         (Kind::AwsElastic, "abcdef0", "abcdef1", "InvalidAllocationID.NotFound"),
         (Kind::Command, "-vip attach", "-vop attach", "cloud.attach can't start"),
     ] {
-        let site = Site::serving(kind, &plan()?, "")?;
+        let site = CloudCluster::serving(kind, &plan()?, "")?;
         let result = site.cluster.apply_with(
             "toml",
             &site.config().replace(right, wrong),
@@ -157,7 +157,7 @@ fn a_mistyped_setting_is_refused() -> Result<()> {
 
 #[test]
 fn a_holder_that_is_cut_off_from_its_peers_stops_attaching() -> Result<()> {
-    let site = Site::serving(Kind::Command, &plan()?, QUICK)?;
+    let site = CloudCluster::serving(Kind::Command, &plan()?, QUICK)?;
     site.cluster.nodes()[0].host.ip("route add blackhole 192.168.1.2/31")?;
     site.wait_until_served_by(1)?;
     let later = site.measure(|| {
@@ -182,7 +182,7 @@ fn a_call_that_hangs_delays_no_other_instance() -> Result<()> {
         fs::read(format!("/proc/{}/cmdline", pid.trim()))
             .is_ok_and(|line| line.starts_with(b"sleep"))
     };
-    let site = Site::unconfigured(Kind::Command, &plan()?)?;
+    let site = CloudCluster::unconfigured(Kind::Command, &plan()?)?;
     site.cluster.apply("toml", &(site.config() + &hung))?;
     site.wait_until_reached(0)?;
     site.wait_until("the call", || hangs_on("ds1"))?;
@@ -197,7 +197,7 @@ fn a_call_that_hangs_delays_no_other_instance() -> Result<()> {
 
 #[test]
 fn the_providers_delay_shows_as_an_outage_and_is_recorded() -> Result<()> {
-    let site = Site::serving(Kind::Hetzner, &plan()?, "")?;
+    let site = CloudCluster::serving(Kind::Hetzner, &plan()?, "")?;
     site.fake.hold_calls_of(Some(1));
     let moved = site.measure(|| {
         let _move = site.begin_move()?;

@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use anyhow::Result;
-use leasehold_tests::cloud::{DELAY, Kind, Refusal, Site, plan};
+use leasehold_tests::cloud::{CloudCluster, DELAY, Kind, Refusal, plan};
 
 fn refusal<T: std::fmt::Debug, E: std::fmt::Display>(result: Result<T, E>) -> String {
     format!("{:#}", result.expect_err("a refusal"))
@@ -12,14 +12,14 @@ fn refusal<T: std::fmt::Debug, E: std::fmt::Display>(result: Result<T, E>) -> St
 
 #[test]
 fn a_move_ends_although_only_single_requests_pass() -> Result<()> {
-    let site = Site::serving(Kind::Hetzner, &plan()?, "")?;
+    let site = CloudCluster::serving(Kind::Hetzner, &plan()?, "")?;
     site.fake.state().throttled_until = Some(Instant::now());
     site.cli("move web --to ds2")?;
     assert!(site.fake.state().refused > 0);
     site.wait_until_served_by(1)
 }
 
-fn returns_to_the_address(site: &Site, code: &str) -> Result<()> {
+fn returns_to_the_address(site: &CloudCluster, code: &str) -> Result<()> {
     let back = site.measure(|| {
         assert!(site.cli("drain ds1").is_err());
         site.cluster.eventually_prints(0, &["status"], &format!("Hetzner answers {code}"))?;
@@ -31,21 +31,21 @@ fn returns_to_the_address(site: &Site, code: &str) -> Result<()> {
 
 #[test]
 fn a_long_lock_is_named_and_the_instance_returns_to_its_address() -> Result<()> {
-    let site = Site::serving(Kind::Hetzner, &plan()?, "")?;
+    let site = CloudCluster::serving(Kind::Hetzner, &plan()?, "")?;
     site.fake.state().refusals[1] = Some(Refusal::Locked);
     returns_to_the_address(&site, "locked")
 }
 
 #[test]
 fn a_failed_action_is_named_and_the_instance_returns_to_its_address() -> Result<()> {
-    let site = Site::serving(Kind::Hetzner, &plan()?, "")?;
+    let site = CloudCluster::serving(Kind::Hetzner, &plan()?, "")?;
     site.fake.state().actions_fail = true;
     returns_to_the_address(&site, "server_error")
 }
 
 #[test]
 fn a_floating_ip_does_not_wait_for_the_action_of_another() -> Result<()> {
-    let site = Site::unconfigured(Kind::Hetzner, &plan()?)?;
+    let site = CloudCluster::unconfigured(Kind::Hetzner, &plan()?)?;
     let config = site.config().replace("ipaddress = [", "ipaddress = [\"203.0.113.9\", ");
     site.cluster.apply("toml", &config)?;
     site.cluster.eventually("the second address", || site.fake.state().owner, Option::is_some)?;
@@ -54,7 +54,7 @@ fn a_floating_ip_does_not_wait_for_the_action_of_another() -> Result<()> {
 
 #[test]
 fn a_stale_read_is_no_theft() -> Result<()> {
-    let site = Site::serving(Kind::AwsElastic, &plan()?, "")?;
+    let site = CloudCluster::serving(Kind::AwsElastic, &plan()?, "")?;
     let stale = site.measure(|| {
         site.fake.state().stale_reads = 1;
         site.wait_until("the stale read", || site.fake.state().stale_reads == 0)?;
@@ -67,7 +67,7 @@ fn a_stale_read_is_no_theft() -> Result<()> {
 
 #[test]
 fn a_move_ends_although_the_metadata_lags() -> Result<()> {
-    let site = Site::serving(Kind::AwsPrivate, &plan()?, "")?;
+    let site = CloudCluster::serving(Kind::AwsPrivate, &plan()?, "")?;
     site.fake.state().is_metadata_stuck = true;
     site.cli("move web --to ds2")?;
     site.wait_until_served_by(1)
@@ -80,7 +80,7 @@ fn a_new_address_is_refused_if_a_stranger_has_it_but_not_if_a_director_does() ->
         (Kind::AwsElastic, "eni-7"),
         (Kind::Hetzner, "server 5000000007"),
     ] {
-        let site = Site::unconfigured(kind, &plan()?)?;
+        let site = CloudCluster::unconfigured(kind, &plan()?)?;
         site.cluster.eventually_prints(0, &["health"], "OK: ")?;
         let apply = || site.cluster.apply_with("toml", &site.config(), &["--keep-serving"]);
         site.fake.steer(7);
@@ -94,7 +94,7 @@ fn a_new_address_is_refused_if_a_stranger_has_it_but_not_if_a_director_does() ->
 
 #[test]
 fn a_standby_in_another_project_is_no_spare() -> Result<()> {
-    let site = Site::unconfigured(Kind::Hetzner, &plan()?)?;
+    let site = CloudCluster::unconfigured(Kind::Hetzner, &plan()?)?;
     site.fake.state().outsider = Some(1);
     site.cluster.apply("toml", &site.config())?;
     site.wait_until_served_by(0)?;
@@ -105,7 +105,7 @@ fn a_standby_in_another_project_is_no_spare() -> Result<()> {
 
 #[test]
 fn a_standby_without_room_for_all_vips_is_no_spare() -> Result<()> {
-    let site = Site::serving(Kind::AwsPrivate, &plan()?, "")?;
+    let site = CloudCluster::serving(Kind::AwsPrivate, &plan()?, "")?;
     site.fake.state().room = Some(2);
     let web = site.config();
     let second = web[web.find("[instance").expect("an instance")..].replace(".web", ".db");
@@ -120,7 +120,7 @@ fn a_standby_without_room_for_all_vips_is_no_spare() -> Result<()> {
 
 #[test]
 fn doctor_names_a_vip_that_the_image_has_configured() -> Result<()> {
-    let site = Site::serving(Kind::AwsPrivate, &plan()?, "")?;
+    let site = CloudCluster::serving(Kind::AwsPrivate, &plan()?, "")?;
     assert!(!site.cli("doctor")?.contains("has configured"));
     site.cluster.nodes()[1].host.ip("address add 192.168.1.100/32 dev eth0")?;
     site.cluster.eventually_prints(1, &["doctor"], "has configured 192.168.1.100 on eth0")?;

@@ -8,14 +8,14 @@ use leasehold_lab::{Host, Lan, Result, Traffic, find_binary};
 const VIP: &str = "10.99.0.100";
 
 /// The members communicate on one network. The clients and their router are on another.
-struct Site {
+struct ClusterWithRouter {
     cluster: Cluster,
     lan: Lan,
     router: Host,
 }
 
-impl Site {
-    fn new(tracked: &str) -> Result<Site> {
+impl ClusterWithRouter {
+    fn new(tracked: &str) -> Result<ClusterWithRouter> {
         let cluster = Cluster::start(&Plan::new(find_binary()?))?;
         let lan = Lan::new("clients", "10.99.0.0/24", None)?;
         for (node, nth) in cluster.nodes().iter().zip(1..) {
@@ -31,7 +31,7 @@ impl Site {
                  virtual_ipaddress = [\"{VIP}/24\"]\ndirector.ds1.priority = 150\n"
             ),
         )?;
-        let site = Site { cluster, lan, router };
+        let site = ClusterWithRouter { cluster, lan, router };
         site.wait_for(|holder| holder == 0)?;
         Ok(site)
     }
@@ -47,7 +47,7 @@ impl Site {
 
 #[test]
 fn a_vip_leaves_a_link_that_drops_all_traffic_and_returns_later() -> Result<()> {
-    let site = Site::new("")?;
+    let site = ClusterWithRouter::new("")?;
     site.lan.isolate(&site.cluster.nodes()[0].host)?;
     site.wait_for(|holder| holder != 0)?;
     let explained = site.cluster.cli(1, &["explain", "web"])?;
@@ -58,7 +58,7 @@ fn a_vip_leaves_a_link_that_drops_all_traffic_and_returns_later() -> Result<()> 
 
 #[test]
 fn an_unreachable_gateway_counts_only_if_another_director_reaches_it() -> Result<()> {
-    let site = Site::new("track_gateway = [\"ROUTER\"]\n")?;
+    let site = ClusterWithRouter::new("track_gateway = [\"ROUTER\"]\n")?;
     let directors: Vec<&Host> = site.cluster.nodes().iter().map(|node| &node.host).collect();
     let cut_router_from = |to: &[&Host]| site.lan.cut(&[&site.router], to, Traffic::All);
     // No director can reach the router, so moving the VIP would not help.
@@ -78,7 +78,7 @@ fn an_unreachable_gateway_counts_only_if_another_director_reaches_it() -> Result
 
 #[test]
 fn a_new_director_whose_link_never_carried_anything_takes_nothing() -> Result<()> {
-    let mut site = Site::new("director.ds4.priority = 200\n")?;
+    let mut site = ClusterWithRouter::new("director.ds4.priority = 200\n")?;
     let new = site.cluster.admit("ds4", "director", "relaxed")?;
     site.lan.attach(&site.cluster.nodes()[new].host, "eth1", 4)?;
     site.lan.isolate(&site.cluster.nodes()[new].host)?;

@@ -14,15 +14,15 @@ const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
 const THREE_TTLS: Duration = Duration::from_secs(3);
 
 /// A cluster in which ds1 holds the VIP, and `follower` has the next highest priority.
-struct Site {
+struct ClusterWithSuccessor {
     cluster: Cluster,
     leader: usize,
     follower: usize,
     config: String,
 }
 
-impl Site {
-    fn new(disk: Option<(Make, u64)>) -> Result<Site> {
+impl ClusterWithSuccessor {
+    fn new(disk: Option<(Make, u64)>) -> Result<ClusterWithSuccessor> {
         let cluster = Cluster::start(&Plan { disk, ..Plan::new(find_binary()?) })?;
         let mut config = instance(INSTANCE, 88, &[VIP]) + "director.ds1.priority = 150\n";
         cluster.apply("toml", &config)?;
@@ -31,7 +31,7 @@ impl Site {
         let follower = 3 - leader;
         config += &format!("director.ds{}.priority = 120\n", follower + 1);
         cluster.apply("toml", &config)?;
-        Ok(Site { cluster, leader, follower, config })
+        Ok(ClusterWithSuccessor { cluster, leader, follower, config })
     }
 
     /// Injects `fault` while a client watches, and asserts that `server` serves the VIP in the end.
@@ -72,7 +72,7 @@ impl Site {
 
 #[test]
 fn a_successor_whose_disk_hangs_is_passed_over() -> Result<()> {
-    let site = Site::new(Some((Make::Layer, 64)))?;
+    let site = ClusterWithSuccessor::new(Some((Make::Layer, 64)))?;
     let disk = site.cluster.nodes()[site.follower].disk().expect("the plan gave it one");
     let served = site.is_served_by(site.leader, || {
         disk.stall()?;
@@ -90,7 +90,7 @@ fn a_successor_whose_disk_hangs_is_passed_over() -> Result<()> {
 
 #[test]
 fn a_successor_whose_link_drops_large_packets_is_passed_over() -> Result<()> {
-    let site = Site::new(None)?;
+    let site = ClusterWithSuccessor::new(None)?;
     let host = &site.cluster.nodes()[site.follower].host;
     let rules = "add table ip mtu; add chain ip mtu in { type filter hook input priority 0; }; \
                  add rule ip mtu in tcp dport 7400 meta length > 1200 drop";
@@ -108,7 +108,7 @@ fn a_successor_whose_link_drops_large_packets_is_passed_over() -> Result<()> {
 
 #[test]
 fn the_only_eligible_director_serves_though_it_is_cut_off_from_the_leader() -> Result<()> {
-    let site = Site::new(None)?;
+    let site = ClusterWithSuccessor::new(None)?;
     site.drain(site.leader)?;
     site.drain(site.follower)?;
     let [holder, leader] = [0, site.leader].map(|index| &site.cluster.nodes()[index].host);

@@ -38,13 +38,13 @@ fn apply(cluster: &Cluster, setting: &str) -> Result<()> {
     cluster.apply("toml", &toml).map(drop)
 }
 
-struct Site {
+struct ObservedCluster {
     cluster: Cluster,
     vip: IpAddr,
     observer: Observer,
 }
 
-impl Site {
+impl ObservedCluster {
     fn start(setting: &str) -> Result<Self> {
         let plan =
             Plan { directors: 2, witness: true, logs_grants: true, ..Plan::new(find_binary()?) };
@@ -101,7 +101,7 @@ impl Site {
 
 #[test]
 fn with_nopreempt_the_vip_stays() -> Result<()> {
-    let mut site = Site::start("nopreempt")?;
+    let mut site = ObservedCluster::start("nopreempt")?;
     let started = site.lose_and_regain()?;
     let mac = site.cluster.nodes()[PREFERRED].port.mac;
     let early = site.observer.wait_for(site.vip, Some(mac), MOVE_TIMEOUT).is_ok();
@@ -123,7 +123,7 @@ fn with_nopreempt_the_vip_stays() -> Result<()> {
 
 #[test]
 fn with_preempt_delay_the_vip_returns_after_the_delay() -> Result<()> {
-    let mut site = Site::start(&format!("preempt_delay {}", DELAY.as_secs()))?;
+    let mut site = ObservedCluster::start(&format!("preempt_delay {}", DELAY.as_secs()))?;
     let started = site.lose_and_regain()?;
     site.cluster.wait_for("the other to say when it goes back", |cluster| {
         let why = cluster.cli(OTHER, &["explain", INSTANCE]).ok()?;

@@ -8,14 +8,14 @@ use leasehold_lab::{End, Lan, Observer, Result, Returns, find_binary};
 const OUTSIDE: &str = "192.168.1.100";
 const INSIDE: &str = "10.9.0.100";
 
-struct Site {
+struct TwoNetworkCluster {
     cluster: Cluster,
     inside: Lan,
     _inner: leasehold_lab::Host,
     observers: [Observer; 2],
 }
 
-impl Site {
+impl TwoNetworkCluster {
     fn start() -> Result<Self> {
         let cluster = Cluster::start(&Plan { logs_grants: true, ..Plan::new(find_binary()?) })?;
         let inside = Lan::new("inside", "10.9.0.0/24", None)?;
@@ -70,7 +70,7 @@ fn address(text: &str) -> IpAddr {
 
 #[test]
 fn either_link_cut_moves_both() -> Result<()> {
-    let site = Site::start()?;
+    let site = TwoNetworkCluster::start()?;
     let first = site.cluster.settled("OUT")?;
     site.is_at(first)?;
     let host = |index: usize| &site.cluster.nodes()[index].host;

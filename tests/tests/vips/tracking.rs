@@ -15,13 +15,13 @@ use leasehold_tests::Folder;
 const INSTANCE: &str = "VI_1";
 
 /// Three directors, and a directory that scripts of any user may write to.
-struct Site {
+struct TrackingCluster {
     cluster: Cluster,
     vip: IpAddr,
     folder: Folder,
 }
 
-impl Site {
+impl TrackingCluster {
     fn start() -> Result<Self> {
         Self::start_with(&Plan::new(find_binary()?))
     }
@@ -88,7 +88,7 @@ impl Site {
 
 #[test]
 fn a_failing_script_moves_the_vip_and_where_all_fail_nobody_answers() -> Result<()> {
-    let site = Site::start()?;
+    let site = TrackingCluster::start()?;
     site.apply(&format!("track_script = {{ chk = {{}} }}\n{}", site.flag_script()))?;
     let cluster = &site.cluster;
     let first = cluster.settled(INSTANCE)?;
@@ -111,7 +111,7 @@ fn a_failing_script_moves_the_vip_and_where_all_fail_nobody_answers() -> Result<
 
 #[test]
 fn a_weight_takes_the_vip_away_and_gives_it_back() -> Result<()> {
-    let site = Site::start()?;
+    let site = TrackingCluster::start()?;
     let cluster = &site.cluster;
     let name = cluster.nodes()[1].name.clone();
     site.apply(&format!(
@@ -134,7 +134,7 @@ fn a_weight_takes_the_vip_away_and_gives_it_back() -> Result<()> {
 #[test]
 fn without_preemption_the_first_grant_waits_for_the_best_directors_script() -> Result<()> {
     const FITTEST: usize = 2;
-    let site = Site::start()?;
+    let site = TrackingCluster::start()?;
     let name = &site.cluster.nodes()[FITTEST].name;
     site.raise_flag(FITTEST);
     let folder = site.folder.display();
@@ -150,7 +150,7 @@ fn without_preemption_the_first_grant_waits_for_the_best_directors_script() -> R
 
 #[test]
 fn scripts_that_hang_fork_or_flood_their_output_move_nothing() -> Result<()> {
-    let site = Site::start()?;
+    let site = TrackingCluster::start()?;
     let log = site.folder.join("log");
     let scripts = [
         ("hangs", "trap : TERM; while :; do sleep 1; done".to_owned()),
@@ -197,7 +197,7 @@ fn scripts_that_hang_fork_or_flood_their_output_move_nothing() -> Result<()> {
 
 #[test]
 fn a_tracked_interface_moves_the_vip_and_a_tracked_file_takes_it_down() -> Result<()> {
-    let site = Site::start()?;
+    let site = TrackingCluster::start()?;
     let cluster = &site.cluster;
     for node in cluster.nodes() {
         node.host.ip("link add inside0 type veth peer name beyond0")?;
@@ -228,7 +228,7 @@ fn a_tracked_interface_moves_the_vip_and_a_tracked_file_takes_it_down() -> Resul
 
 #[test]
 fn a_role_moves_the_vip_only_when_the_holder_loses_it() -> Result<()> {
-    let site = Site::start()?;
+    let site = TrackingCluster::start()?;
     let claim = |director: usize| {
         site.cluster.nodes()[director]
             .host
@@ -253,7 +253,7 @@ fn a_role_moves_the_vip_only_when_the_holder_loses_it() -> Result<()> {
 
 #[test]
 fn a_check_of_one_director_does_not_bar_the_others() -> Result<()> {
-    let site = Site::start()?;
+    let site = TrackingCluster::start()?;
     (1..3).for_each(|director| site.raise_flag(director));
     site.apply(&format!(
         "director.ds1 = {{ priority = 200, track_script.chk = {{}} }}\n{}",
@@ -266,7 +266,7 @@ fn a_check_of_one_director_does_not_bar_the_others() -> Result<()> {
 
 #[test]
 fn a_failed_hook_is_a_condition_until_it_succeeds_or_the_lease_ends() -> Result<()> {
-    let site = Site::start()?;
+    let site = TrackingCluster::start()?;
     let folder = site.folder.display();
     (0..2).for_each(|director| site.raise_flag(director));
     site.apply(&format!(
@@ -285,7 +285,8 @@ fn a_failed_hook_is_a_condition_until_it_succeeds_or_the_lease_ends() -> Result<
 fn a_move_is_checked_by_the_next_leader_if_the_leadership_moves_meanwhile() -> Result<()> {
     const CHECKING: &str = "checking a request as the leader";
     let env = &[("RUST_LOG", "warn,leasehold=debug")];
-    let site = Site::start_with(&Plan { profile: "wan", env, ..Plan::new(find_binary()?) })?;
+    let site =
+        TrackingCluster::start_with(&Plan { profile: "wan", env, ..Plan::new(find_binary()?) })?;
     site.apply(&format!("track_script = {{ chk = {{}} }}\n{}", site.flag_script()))?;
     let cluster = &site.cluster;
     let holder = cluster.settled(INSTANCE)?;

@@ -64,13 +64,13 @@ const KINDS: [Kind; 5] = [
 ];
 
 /// A cluster, and a host for keepalived on the same link.
-struct Site {
+struct ClusterWithKeepalived {
     cluster: Cluster,
     host: Host,
     port: Port,
 }
 
-impl Site {
+impl ClusterWithKeepalived {
     fn start() -> Result<Self> {
         let plan =
             Plan { subnet6: Some("fd77::/64"), logs_grants: true, ..Plan::new(find_binary()?) };
@@ -133,7 +133,7 @@ impl Site {
 /// keepalived stays backup while a director holds the VIP. keepalived takes over when the cluster
 /// releases the VIP, and yields when the cluster returns. If keepalived has the higher priority, it
 /// keeps the VIP while it runs. Two directors never reply at once.
-fn beside_keepalived(site: &Site, kind: &Kind) -> Result<()> {
+fn beside_keepalived(site: &ClusterWithKeepalived, kind: &Kind) -> Result<()> {
     let vip: IpAddr = kind.vip.parse().expect("an address");
     site.apply(kind, "foreign_master = \"yield\"\n")?;
     let observer = site.cluster.lan.observe(&site.cluster.client, &[vip])?;
@@ -185,7 +185,7 @@ fn beside_keepalived(site: &Site, kind: &Kind) -> Result<()> {
 
 #[test]
 fn keepalived_and_we_take_turns() -> Result<()> {
-    let site = Site::start()?;
+    let site = ClusterWithKeepalived::start()?;
     for kind in &KINDS {
         beside_keepalived(&site, kind)?;
     }
@@ -195,7 +195,7 @@ fn keepalived_and_we_take_turns() -> Result<()> {
 /// Checks what `tcpdump` prints for adverts with a custom multicast group and VRID.
 #[test]
 fn adverts_use_the_configured_multicast_group_and_vrid() -> Result<()> {
-    let site = Site::start()?;
+    let site = ClusterWithKeepalived::start()?;
     site.cluster.apply(
         "toml",
         "[global]\nvrrp_mcast_group4 = \"224.100.100.100\"\n\
@@ -233,7 +233,7 @@ fn adverts_use_the_configured_multicast_group_and_vrid() -> Result<()> {
 /// If the daemon is killed, the guard sends the priority 0 advert.
 #[test]
 fn priority_0_follows_a_kill_of_the_daemon() -> Result<()> {
-    let site = Site::start()?;
+    let site = ClusterWithKeepalived::start()?;
     site.apply(&KINDS[0], "")?;
     let holder = site.wait_for_holder()?;
     let source = site.cluster.nodes()[holder].port.v4.expect("an address").to_string();
@@ -260,7 +260,7 @@ fn priority_0_follows_a_kill_of_the_daemon() -> Result<()> {
 /// the VIP.
 #[test]
 fn a_foreign_master_is_reported() -> Result<()> {
-    let site = Site::start()?;
+    let site = ClusterWithKeepalived::start()?;
     let kind = &KINDS[2];
     site.apply(kind, "")?;
     let holder = site.wait_for_holder()?;

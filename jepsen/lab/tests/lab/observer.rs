@@ -11,7 +11,7 @@ use leasehold_lab::{
 
 const LIMIT: Duration = Duration::from_secs(10);
 
-struct Site {
+struct TwoHostLan {
     lan: Lan,
     ds1: Host,
     ds2: Host,
@@ -20,13 +20,13 @@ struct Site {
     client: Host,
 }
 
-impl Site {
-    fn new() -> Result<Site> {
+impl TwoHostLan {
+    fn new() -> Result<TwoHostLan> {
         let lan = Lan::new("judge", "10.77.0.0/24", Some("fd77::/64"))?;
         let (ds1, ds2, client) = (Host::new("ds1")?, Host::new("ds2")?, Host::new("client")?);
         let (port1, port2) = (lan.attach(&ds1, "eth0", 11)?, lan.attach(&ds2, "eth0", 12)?);
         lan.attach(&client, "eth0", 50)?;
-        Ok(Site { lan, ds1, ds2, port1, port2, client })
+        Ok(TwoHostLan { lan, ds1, ds2, port1, port2, client })
     }
 
     fn observe(&self, vip: IpAddr) -> Result<Observer> {
@@ -43,7 +43,7 @@ fn no_frame_was_lost(seen: &Observation) {
 }
 
 fn an_address_on_two_hosts_is_detected(vip: &str) -> Result<()> {
-    let site = Site::new()?;
+    let site = TwoHostLan::new()?;
     let vip = vip.parse().unwrap();
     site.ds1.add_address("eth0", &host_address(vip))?;
     let observer = site.observe(vip)?;
@@ -58,7 +58,7 @@ fn an_address_on_two_hosts_is_detected(vip: &str) -> Result<()> {
 }
 
 fn a_clean_move_is_timed_without_duplicates(vip: &str) -> Result<()> {
-    let site = Site::new()?;
+    let site = TwoHostLan::new()?;
     let vip = vip.parse().unwrap();
     let address = host_address(vip);
     site.ds1.add_address("eth0", &address)?;
@@ -103,7 +103,7 @@ fn a_clean_ipv6_move_is_timed_without_duplicates() -> Result<()> {
 
 /// Moves the address back and forth as fast as `ip` runs, and returns the observation.
 fn moves(rounds: usize, break_first: bool) -> Result<Observation> {
-    let site = Site::new()?;
+    let site = TwoHostLan::new()?;
     let vip = "10.77.0.100".parse().unwrap();
     let (add, del) = (format!("addr add {vip}/32 dev eth0"), format!("addr del {vip}/32 dev eth0"));
     site.ds1.ip(&add)?;
@@ -145,7 +145,7 @@ fn a_move_that_binds_before_it_unbinds_is_caught_however_short() -> Result<()> {
 
 #[test]
 fn an_address_that_nobody_has_is_never_answered_for() -> Result<()> {
-    let site = Site::new()?;
+    let site = TwoHostLan::new()?;
     let (bound, free): (IpAddr, IpAddr) =
         ("10.77.0.100".parse().unwrap(), "10.77.0.101".parse().unwrap());
     site.ds1.add_address("eth0", &host_address(bound))?;
@@ -163,7 +163,7 @@ fn an_address_that_nobody_has_is_never_answered_for() -> Result<()> {
 
 #[test]
 fn a_lost_announcement_shows_in_pings_but_not_in_neighbour_probes() -> Result<()> {
-    let site = Site::new()?;
+    let site = TwoHostLan::new()?;
     let client = Host::new("client")?;
     site.lan.attach(&client, "eth0", 51)?;
     for vip in ["10.77.0.100", "fd77::100"] {
@@ -193,7 +193,7 @@ fn a_lost_announcement_shows_in_pings_but_not_in_neighbour_probes() -> Result<()
 
 #[test]
 fn an_announcement_is_recorded_but_not_counted_as_a_reply() -> Result<()> {
-    let site = Site::new()?;
+    let site = TwoHostLan::new()?;
     let vip = "10.77.0.100".parse().unwrap();
     site.ds1.add_address("eth0", &host_address(vip))?;
     let observer = site.observe(vip)?;
@@ -211,7 +211,7 @@ fn an_announcement_is_recorded_but_not_counted_as_a_reply() -> Result<()> {
 
 #[test]
 fn the_observer_survives_its_own_link_going_down() -> Result<()> {
-    let site = Site::new()?;
+    let site = TwoHostLan::new()?;
     let vip = "10.77.0.100".parse().unwrap();
     site.ds1.add_address("eth0", &host_address(vip))?;
     let observer = site.observe(vip)?;
@@ -229,7 +229,7 @@ fn the_observer_survives_its_own_link_going_down() -> Result<()> {
 
 #[test]
 fn a_thousand_addresses_take_turns() -> Result<()> {
-    let site = Site::new()?;
+    let site = TwoHostLan::new()?;
     let vips: Vec<IpAddr> =
         (0..1000).map(|n| IpAddr::from([10, 78, (n / 250) as u8, (n % 250) as u8 + 1])).collect();
     let lines: Vec<String> = vips.iter().map(|vip| format!("addr add {vip}/32 dev eth0")).collect();

@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::sync::watch;
 
-use crate::host::Site;
+use crate::host::Environment;
 use crate::network::{Answer, DaemonRun, address_of, host_of};
 use crate::plant::Plant;
 
@@ -30,7 +30,7 @@ const ENROLMENT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The daemon of a host that is not a member yet.
 pub(crate) struct EmptyHost {
     pub(crate) life: DaemonRun,
-    pub(crate) site: Site,
+    pub(crate) site: Environment,
     /// The reply to other hosts' inquiries.
     pub(crate) state: watch::Sender<HostState>,
 }
@@ -106,7 +106,7 @@ impl EmptyHost {
     }
 }
 
-fn listed(site: &Site, host: usize) -> ListedMember {
+fn listed(site: &Environment, host: usize) -> ListedMember {
     let name = site.ledger().name(host);
     ListedMember { name, address: address_of(host), role: site.shape.role(host) }
 }
@@ -120,7 +120,7 @@ pub(crate) fn json_answer(body: &serde_json::Value) -> Answer {
 }
 
 /// Admits `host` in place of any member of its name. Returns its id, or `None` for a refusal.
-pub(crate) async fn admit(site: &Site, raft: &RaftNode, host: usize) -> Option<NodeId> {
+pub(crate) async fn admit(site: &Environment, raft: &RaftNode, host: usize) -> Option<NodeId> {
     if !raft.has_leader() {
         return None;
     }

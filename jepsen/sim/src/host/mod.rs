@@ -43,7 +43,7 @@ const DATAGRAMS_MAX: usize = 256;
 
 /// The settings and state that all hosts share. Spare machines have their own `listed` and `moved`.
 #[derive(Clone)]
-pub(crate) struct Site {
+pub(crate) struct Environment {
     pub(crate) seed: u64,
     /// The directory for the hosts' files.
     pub(crate) scratch: PathBuf,
@@ -60,7 +60,7 @@ pub(crate) struct Site {
     pub(crate) ledger: Arc<Mutex<Ledger>>,
 }
 
-impl Site {
+impl Environment {
     pub(crate) fn ledger(&self) -> MutexGuard<'_, Ledger> {
         self.ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -79,7 +79,7 @@ struct Daemon {
 
 pub(crate) struct Host {
     pub(crate) index: usize,
-    pub(crate) site: Site,
+    pub(crate) site: Environment,
     pub(crate) disk: Disk,
     dir: PathBuf,
     incarnation: u64,
@@ -103,7 +103,7 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    pub(crate) fn new(index: usize, site: Site) -> Self {
+    pub(crate) fn new(index: usize, site: Environment) -> Self {
         let pretends = (site.plant == Some(Plant::FsyncDropped)).then_some(UNSYNCED_BATCHES_MAX);
         let disk = Disk::new(Random::for_purpose(site.seed, 100 + index as u64), pretends);
         let dir = site.scratch.join(format!("host-{index}"));

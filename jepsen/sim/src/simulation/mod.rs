@@ -24,7 +24,7 @@ use leasehold_random::Random;
 
 use crate::arbiter::Store;
 use crate::cloud::Provider;
-use crate::host::{Host, Site};
+use crate::host::{Environment, Host};
 use crate::nemesis::Bounds;
 use crate::network::{Call, Moved, Network, Packet, framed};
 use crate::panics;
@@ -115,7 +115,7 @@ enum Later {
 struct Simulation {
     settings: Settings,
     bounds: Bounds,
-    site: Site,
+    site: Environment,
     hosts: Vec<Host>,
     random: Random,
     now: u64,
@@ -165,7 +165,7 @@ impl Simulation {
         };
         let scratch = scratch.to_owned();
         let (listed, moved) = (0..hosts, Moved::default());
-        let site = Site {
+        let site = Environment {
             seed,
             scratch,
             shape,

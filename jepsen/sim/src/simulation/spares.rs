@@ -7,7 +7,7 @@ use super::healing::address;
 use super::remedies::has_lost;
 use super::{Checked, SECOND, Simulation};
 use crate::daemon::{OperatorRequest, VIP_OF_COPY};
-use crate::host::{Host, Site};
+use crate::host::{Environment, Host};
 use crate::nemesis::Fault;
 use crate::network::Moved;
 use crate::world::Kernel;
@@ -75,7 +75,7 @@ impl Simulation {
     /// Adds empty machines that are off, on a network of their own.
     fn add_spares(&mut self, count: usize, moved: Moved) -> Range<usize> {
         let listed = self.hosts.len()..self.hosts.len() + count;
-        let site = Site { listed: listed.clone(), moved, ..self.site.clone() };
+        let site = Environment { listed: listed.clone(), moved, ..self.site.clone() };
         self.site.world.lock().kernels.extend(listed.clone().map(Kernel::new));
         self.hosts.extend(listed.clone().map(|spare| Host::new(spare, site.clone())));
         self.separate(&Vec::from_iter(listed.clone()));

@@ -6,7 +6,7 @@ mod args;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::bench::balancing::{Change, LoadResults as Served, Site};
+use crate::bench::balancing::{BalancingCluster, Change, LoadResults as Served};
 use crate::bench::writes::{changes, narrow, upgrade};
 use crate::bench::{
     adverts, checks, convergence, crowd, durability, failover, headline, idle, interfaces,
@@ -102,7 +102,7 @@ fn print_headline(binary: PathBuf, runs: usize) -> Result<bool, LabError> {
 
 fn print_pair(binary: PathBuf, args: Pair) -> Result<bool, LabError> {
     let cases = if args.fault.is_empty() { pair::Case::value_variants() } else { &args.fault[..] };
-    let mut site = pair::Site::start(binary, args.arbiter, args.logs)?;
+    let mut site = pair::ArmedPair::start(binary, args.arbiter, args.logs)?;
     println!("{}", pair::Row::HEAD);
     let mut good = true;
     for case in cases {
@@ -278,7 +278,7 @@ fn print_balancing(what: &Balancing) -> Result<bool, LabError> {
     let mut is_good = true;
     for &kind in &what.forwarding {
         for sync in what.sync.map_or(vec![false, true], |sync| vec![sync]) {
-            let mut site = Site::start(kind, sync)?;
+            let mut site = BalancingCluster::start(kind, sync)?;
             for &change in &what.change {
                 let mut seen = Served::default();
                 for _ in 0..what.runs {

@@ -76,7 +76,7 @@ impl fmt::Display for Row {
 
 /// A pair with the default settings, and its arbiter.
 #[derive(Debug)]
-pub struct Site {
+pub struct ArmedPair {
     cluster: Cluster,
     /// Each change sets the next value.
     advert_int_ms: u32,
@@ -84,19 +84,19 @@ pub struct Site {
     armed_after: Duration,
 }
 
-impl Site {
+impl ArmedPair {
     /// The daemons' logs go into the directory `logs`.
     ///
     /// # Errors
     /// If the pair does not arm.
-    pub fn start(binary: PathBuf, store: Store, logs: Option<PathBuf>) -> Result<Site> {
+    pub fn start(binary: PathBuf, store: Store, logs: Option<PathBuf>) -> Result<ArmedPair> {
         let disk = Some((Make::Layer, DISK_MIB));
         let plan = Plan { directors: 2, disk, logs, ..Plan::as_shipped(binary) };
         let cluster = Cluster::with_flows_on(&plan, |plan| Cluster::armed_pair(plan, store))?;
         for node in cluster.nodes() {
             node.host.sysctl("net.ipv6.conf.all.keep_addr_on_down", "1")?;
         }
-        Ok(Site { cluster, advert_int_ms: 1000, armed_after: Duration::ZERO })
+        Ok(ArmedPair { cluster, advert_int_ms: 1000, armed_after: Duration::ZERO })
     }
 
     /// # Errors

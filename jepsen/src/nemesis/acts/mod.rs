@@ -16,14 +16,14 @@ use leasehold_lab::LabError;
 use leasehold_random::Random;
 
 use self::steps::{Act, Step};
-use super::{Injector, Site, World};
+use super::{ClusterShape, Injector, World};
 use crate::check::YIELDS_WITHIN;
 
 /// More than the 1,000 entries for which a member keeps the digests of its history.
 const LONG_FORK_ENTRIES: u64 = 1_100;
 
 /// The whole site is shut down, host by host or nearly at once. Then a bare majority boots.
-pub(super) fn shutdown(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn shutdown(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let (order, mut steps) = (shuffled(random, site), Vec::new());
     if random.chance(40) {
         for member in &order {
@@ -40,7 +40,7 @@ pub(super) fn shutdown(random: &mut Random, site: &Site) -> Box<dyn Injector> {
 
 /// While one machine is off, a second reboots, and a change is made. Then a third dies, and the
 /// first boots.
-pub(super) fn off_in_turn(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn off_in_turn(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let [first, second, third, ..] = shuffled(random, site)[..] else {
         return Act::of("machines were off in turn", Vec::new());
     };
@@ -58,7 +58,7 @@ pub(super) fn off_in_turn(random: &mut Random, site: &Site) -> Box<dyn Injector>
 }
 
 /// A machine is reinstalled. That of a pair is shut down in good order, since it may have the vote.
-pub(super) fn wipe(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn wipe(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let member = random.below(site.members);
     let end = if site.members > 2 && random.chance(50) { Step::SwitchOff } else { Step::Halt };
     Act::of("a wipe", vec![end(member), Step::Wipe(member), Step::Boot(member)])
@@ -66,7 +66,7 @@ pub(super) fn wipe(random: &mut Random, site: &Site) -> Box<dyn Injector> {
 
 /// The site is shut down for a backup of the last host. After further changes that host is restored,
 /// and boots without hearing the others: it is cut off, or they have lost power.
-pub(super) fn restore(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn restore(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let order = shuffled(random, site);
     let (others, last) = (&order[..site.members - 1], order[site.members - 1]);
     let mut steps: Vec<Step> = order.iter().copied().map(Step::Halt).collect();
@@ -90,7 +90,7 @@ pub(super) fn restore(random: &mut Random, site: &Site) -> Box<dyn Injector> {
 }
 
 /// A director is recovered, and old members return. They have run all the time, or boot again.
-pub(super) fn recover(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn recover(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let (survivor, old) = director_and_others(random, site);
     let recovery = [Step::Recover(survivor), Step::Answer(survivor)];
     let mut steps = Vec::new();
@@ -129,7 +129,7 @@ pub(super) fn recover(random: &mut Random, site: &Site) -> Box<dyn Injector> {
 }
 
 /// All members but one director are lost for good. The operator does what its `status` says.
-pub(super) fn lost_majority(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn lost_majority(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let (survivor, lost) = director_and_others(random, site);
     let mut steps = Vec::from_iter((site.members == 2).then(|| Step::GiveVote(lost[0])));
     steps.extend([Step::Abandon(lost), Step::RecoverAsAdvised(survivor), Step::Change]);
@@ -138,7 +138,7 @@ pub(super) fn lost_majority(random: &mut Random, site: &Site) -> Box<dyn Injecto
 
 /// All members but one director are restored from snapshots, and win the fork. Nobody ends it while
 /// their log grows. The loser hears them from the start, or only afterwards.
-pub(super) fn long_fork(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn long_fork(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let (loser, restored) = director_and_others(random, site);
     let mut steps = vec![Step::Snapshot(restored.clone()), Step::ChangeOn(loser)];
     if site.members == 2 {
@@ -161,7 +161,7 @@ pub(super) fn long_fork(random: &mut Random, site: &Site) -> Box<dyn Injector> {
 }
 
 /// A director is recovered while the others run. The operator makes the side that loses the winner.
-pub(super) fn overrule(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn overrule(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let (survivor, old) = director_and_others(random, site);
     let director = (survivor + 1) % site.directors;
     let (mut steps, chosen, overruled) = if site.members == 2 {
@@ -175,13 +175,13 @@ pub(super) fn overrule(random: &mut Random, site: &Site) -> Box<dyn Injector> {
 }
 
 /// Production is copied into a test cluster with other addresses and another VIP. Both must serve.
-pub(super) fn copy(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn copy(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let (standby, others) = director_and_others(random, site);
     beside_a_reboot("a copy", Step::Copy, standby, &others)
 }
 
 /// A recovery is rehearsed on spare hosts, with the backup of a director. The drill must yield.
-pub(super) fn drill(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(super) fn drill(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let (standby, others) = director_and_others(random, site);
     beside_a_reboot("a drill", Step::Drill(random.below(site.directors)), standby, &others)
 }
@@ -211,19 +211,19 @@ fn snapshot(member: usize, to: &Path, world: &World) -> Result<(), LabError> {
     copied.map(drop)
 }
 
-fn director_and_others(random: &mut Random, site: &Site) -> (usize, Vec<usize>) {
+fn director_and_others(random: &mut Random, site: &ClusterShape) -> (usize, Vec<usize>) {
     let director = random.below(site.directors);
     let mut others = shuffled(random, site);
     others.retain(|member| *member != director);
     (director, others)
 }
 
-fn shuffled(random: &mut Random, site: &Site) -> Vec<usize> {
+fn shuffled(random: &mut Random, site: &ClusterShape) -> Vec<usize> {
     let mut members: Vec<usize> = (0..site.members).collect();
     random.shuffle(&mut members);
     members
 }
 
-fn majority(site: &Site) -> usize {
+fn majority(site: &ClusterShape) -> usize {
     site.members / 2 + 1
 }

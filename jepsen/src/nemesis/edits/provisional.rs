@@ -9,22 +9,30 @@ use leasehold_random::Random;
 
 use super::{Edit, Editing, Nemesis, Request, ensure};
 use crate::history::{F, Provisional, Revision, Write};
-use crate::nemesis::{Injector, Site};
+use crate::nemesis::{ClusterShape, Injector};
 use crate::workload::document::Change;
 use crate::workload::editor::Editor;
 
 const ROLLBACK_TAKES: Duration = Duration::from_secs(1);
 
 /// Its time limit allows for an election.
-pub(in crate::nemesis) fn confirmed(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(in crate::nemesis) fn confirmed(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     draw(true, site.ttl * 4 + Duration::from_secs(5), random, site)
 }
 
-pub(in crate::nemesis) fn unconfirmed(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(in crate::nemesis) fn unconfirmed(
+    random: &mut Random,
+    site: &ClusterShape,
+) -> Box<dyn Injector> {
     draw(false, random.between(Duration::from_secs(2), Duration::from_secs(4)), random, site)
 }
 
-fn draw(confirms: bool, within: Duration, random: &mut Random, site: &Site) -> Box<dyn Injector> {
+fn draw(
+    confirms: bool,
+    within: Duration,
+    random: &mut Random,
+    site: &ClusterShape,
+) -> Box<dyn Injector> {
     Editing::of(Apply {
         confirms,
         within: Duration::from_secs(within.as_secs()),

@@ -12,13 +12,13 @@ use leasehold_random::Random;
 use super::{Edit, Editing, Nemesis, Request, ensure};
 use crate::history::Revision;
 use crate::nemesis::operator::run_recorded;
-use crate::nemesis::{Injector, Site};
+use crate::nemesis::{ClusterShape, Injector};
 use crate::workload::document::Change;
 use crate::workload::editor::{Editor, new_revision};
 
 const RELOADED_WITHIN: Duration = Duration::from_secs(15);
 
-pub(in crate::nemesis) fn reload(random: &mut Random, site: &Site) -> Box<dyn Injector> {
+pub(in crate::nemesis) fn reload(random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     let mut edited: Vec<usize> = (0..site.directors).collect();
     random.shuffle(&mut edited);
     edited.truncate(1 + random.below(site.directors));

@@ -16,7 +16,7 @@ use anyhow::{Context, Result, bail, ensure};
 use leasehold_lab::{Observer, now_ns};
 
 use guest::{ADDRESS, MAC};
-use site::{LONG, Site, TTL, VIP};
+use site::{GuestWithPeers, LONG, TTL, VIP};
 
 /// The guest (ds3) has the highest priority. It can hold the VIP only if it can program IPVS and
 /// can run `ping` as an unprivileged user.
@@ -50,7 +50,7 @@ fn main() -> Result<()> {
 }
 
 fn director(packages: &Path) -> Result<()> {
-    let mut site = Site::start(packages)?;
+    let mut site = GuestWithPeers::start(packages)?;
     let steps = [
         install,
         operate,
@@ -74,7 +74,7 @@ fn director(packages: &Path) -> Result<()> {
 }
 
 /// Installs the package and serves a VIP from a single-node cluster.
-fn install(site: &mut Site) -> Result<()> {
+fn install(site: &mut GuestWithPeers) -> Result<()> {
     site.show("dpkg -i new.deb")?;
     site.expect("systemctl is-failed leasehold || true", "inactive")?;
     site.expect("sysctl net.ipv4.conf.all.arp_ignore", "= 1")?;
@@ -88,7 +88,7 @@ fn install(site: &mut Site) -> Result<()> {
 }
 
 /// Creates a cluster with `init`, adds a VIP and waits until the VIP replies.
-fn create_cluster(site: &mut Site) -> Result<()> {
+fn create_cluster(site: &mut GuestWithPeers) -> Result<()> {
     let init = format!("leasehold init --name ds3 --listen {ADDRESS}:7400 --profile wan");
     site.expect(&init, "next: systemctl enable --now leasehold")?;
     site.show("systemctl enable --now leasehold")?;
@@ -100,7 +100,7 @@ fn create_cluster(site: &mut Site) -> Result<()> {
 
 /// Runs everyday commands of the manual. The last commands hand the VIP to keepalived and remove
 /// Leasehold.
-fn operate(site: &mut Site) -> Result<()> {
+fn operate(site: &mut GuestWithPeers) -> Result<()> {
     site.show("leasehold export > cluster.toml; leasehold apply cluster.toml")?;
     site.show(&format!("leasehold member address ds3 {ADDRESS}:7401"))?;
     site.show("leasehold ca new /run/new-ca.pem")?;
@@ -121,7 +121,7 @@ fn operate(site: &mut Site) -> Result<()> {
 
 /// Follows docs/cluster-file.md and docs/witness.md. The witness has its own network namespace,
 /// because a host recognises itself in the file by its address.
-fn cluster_file(site: &mut Site) -> Result<()> {
+fn cluster_file(site: &mut GuestWithPeers) -> Result<()> {
     let file = format!(
         "[cluster]\\nprofile = \"wan\"\\ndirectors.ds3 = \"10.9.0.1\"\\n\
          witnesses.web1 = \"10.9.0.2\"\\n[instance.VI_1]\\nvirtual_router_id = 88\\n\
@@ -162,7 +162,7 @@ fn cluster_file(site: &mut Site) -> Result<()> {
     site.show("rm -r /etc/leasehold").map(drop)
 }
 
-fn join(site: &mut Site) -> Result<()> {
+fn join(site: &mut GuestWithPeers) -> Result<()> {
     let (token, peer) = (site.peers.cli(0, &["token", "create"])?, site.peers.peer_address(0)?);
     let token = token.trim();
     site.show(&format!(
@@ -173,7 +173,7 @@ fn join(site: &mut Site) -> Result<()> {
 
 /// Joins the cluster with a manually installed old binary, then upgrades twice while the guest
 /// holds the VIP.
-fn upgrade(site: &mut Site) -> Result<()> {
+fn upgrade(site: &mut GuestWithPeers) -> Result<()> {
     site.show("dpkg --extract old.deb old; cp old/usr/bin/leasehold /usr/bin/; cp old/lib/systemd/system/leasehold.service /etc/systemd/system/")?;
     join(site)?;
     site.peers.apply("toml", CONFIGURATION)?;
@@ -188,13 +188,13 @@ fn upgrade(site: &mut Site) -> Result<()> {
     site.expect("leasehold ipvs", "192.168.1.50:80")
 }
 
-fn journal(site: &mut Site) -> Result<()> {
+fn journal(site: &mut GuestWithPeers) -> Result<()> {
     let fields = "journalctl -o cat NODE=ds3 INSTANCE=VI_1 --output-fields=EPOCH | tail -n 1";
     ensure!(site.show(fields)?.parse::<u64>().is_ok(), "no entry has an epoch");
     site.expect("journalctl --no-pager -n 5 INSTANCE=VI_1", "MASTER")
 }
 
-fn faults(site: &mut Site) -> Result<()> {
+fn faults(site: &mut GuestWithPeers) -> Result<()> {
     site.judge("stop and start", TTL / 2, |site, observer| {
         run_and_wait_for_takeover(
             site,
@@ -220,8 +220,8 @@ fn faults(site: &mut Site) -> Result<()> {
 }
 
 /// Network managers remove addresses that they did not configure.
-fn network(site: &mut Site) -> Result<()> {
-    let restart = |site: &mut Site, manager: &str| {
+fn network(site: &mut GuestWithPeers) -> Result<()> {
+    let restart = |site: &mut GuestWithPeers, manager: &str| {
         site.judge(&format!("{manager} restarts"), TTL, |site, _| {
             site.show(&format!("systemctl restart {manager}; sleep 5")).map(drop)
         })?;
@@ -240,7 +240,7 @@ fn network(site: &mut Site) -> Result<()> {
 
 /// Hangs the guest with a real-time loop, which starves every process and kernel thread. Only
 /// interrupts still run.
-fn watchdog(site: &mut Site) -> Result<()> {
+fn watchdog(site: &mut GuestWithPeers) -> Result<()> {
     let options = "echo 'LEASEHOLD_OPTS=\"--watchdog required\"' > /etc/default/leasehold";
     site.show(&format!("{options}; ! systemctl restart leasehold"))?;
     site.expect("journalctl -o cat -p err -u leasehold | grep watchdog | tail -n 1", "softdog")?;
@@ -266,7 +266,7 @@ fn watchdog(site: &mut Site) -> Result<()> {
     site.show(": > /etc/default/leasehold; systemctl restart leasehold").map(drop)
 }
 
-fn replace(site: &mut Site) -> Result<()> {
+fn replace(site: &mut GuestWithPeers) -> Result<()> {
     site.judge("the node is replaced", TTL / 2, |site, _| {
         site.show("systemctl stop leasehold; rm -r /var/lib/leasehold")?;
         site.peers.cli(0, &["member", "remove", "ds3"])?;
@@ -277,7 +277,7 @@ fn replace(site: &mut Site) -> Result<()> {
 
 /// Replaces the deb by the RPM and back, with the same node. For the package's scripts, a
 /// reinstallation is an upgrade.
-fn rpm(site: &mut Site) -> Result<()> {
+fn rpm(site: &mut GuestWithPeers) -> Result<()> {
     site.judge("switch to the RPM", TTL / 2, |site, _| {
         site.show("dpkg --remove leasehold; sysctl net.ipv4.conf.all.arp_ignore=0")?;
         // rpm's database does not know Debian's /bin/sh.
@@ -297,7 +297,7 @@ fn rpm(site: &mut Site) -> Result<()> {
 }
 
 /// Removes the package after a crash has left the fence closed.
-fn remove(site: &mut Site) -> Result<()> {
+fn remove(site: &mut GuestWithPeers) -> Result<()> {
     site.wait_until_guest_answers()?;
     site.show("mkdir /run/systemd/system/leasehold.service.d; printf '[Service]\\nRestart=no' > /run/systemd/system/leasehold.service.d/no.conf")?;
     site.show("systemctl daemon-reload; systemctl kill -s KILL leasehold; sleep 10")?;
@@ -313,7 +313,7 @@ fn remove(site: &mut Site) -> Result<()> {
 }
 
 /// Follows "From source" in docs/installing.md. The binary was compiled outside the emulator.
-fn install_from_source(site: &mut Site) -> Result<()> {
+fn install_from_source(site: &mut GuestWithPeers) -> Result<()> {
     site.guest.run(&format!(
         "ip address del {VIP}/24 dev eth0; rm -r /run/systemd/system/leasehold.service.d; \
          dpkg --extract new.deb built; cp built/usr/bin/leasehold /usr/bin/"
@@ -329,7 +329,7 @@ fn install_from_source(site: &mut Site) -> Result<()> {
 }
 
 /// A daemon that is not the package's uses the data directory, as one in a container does.
-fn purge_beside_a_daemon(site: &mut Site) -> Result<()> {
+fn purge_beside_a_daemon(site: &mut GuestWithPeers) -> Result<()> {
     site.show("systemctl disable --now leasehold; rm /etc/systemd/system/leasehold.service")?;
     site.show("dpkg -i new.deb; systemctl stop leasehold")?;
     site.show("systemd-run $PWD/built/usr/bin/leasehold run")?;
@@ -340,7 +340,11 @@ fn purge_beside_a_daemon(site: &mut Site) -> Result<()> {
 
 /// Runs a shell line in the guest, and waits until another director has taken over the VIP, at
 /// least briefly.
-fn run_and_wait_for_takeover(site: &mut Site, observer: &Observer, line: &str) -> Result<()> {
+fn run_and_wait_for_takeover(
+    site: &mut GuestWithPeers,
+    observer: &Observer,
+    line: &str,
+) -> Result<()> {
     site.show(line)?;
     let moved =
         || observer.snapshot().reply_runs(VIP).iter().any(|reign| reign.mac != MAC).then_some(());

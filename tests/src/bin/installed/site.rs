@@ -20,7 +20,7 @@ pub(crate) const LONG: Duration = Duration::from_secs(300);
 /// The ttl of the profile `wan`. An emulated director needs a ttl this long.
 pub(crate) const TTL: Duration = Duration::from_secs(6);
 
-pub(crate) struct Site {
+pub(crate) struct GuestWithPeers {
     pub(crate) guest: Guest,
     /// ds1 and ds2, which run natively.
     pub(crate) peers: Cluster,
@@ -29,7 +29,7 @@ pub(crate) struct Site {
     packages: PathBuf,
 }
 
-impl Site {
+impl GuestWithPeers {
     /// The directory `packages` contains `debian.tar`, `old.deb`, `new.deb` and `new.rpm`. The peers
     /// start with the old version.
     pub(crate) fn start(packages: &Path) -> Result<Self> {

@@ -7,10 +7,10 @@ use leasehold_lab::Result;
 use leasehold_lab::cluster::SOON;
 use leasehold_tests::examples;
 
-use super::Site;
+use super::ListedHosts;
 
 /// Runs `commands` on the first director, in the folder of its cluster file.
-fn run(site: &Site, commands: &str) -> Result<String> {
+fn run(site: &ListedHosts, commands: &str) -> Result<String> {
     let (folder, binary) = (site.path(0, "").display().to_string(), &site.binary);
     let prelude =
         format!("cd {folder}; leasehold() {{ {binary} --data-dir {folder}data \"$@\"; }}");
@@ -19,7 +19,7 @@ fn run(site: &Site, commands: &str) -> Result<String> {
 
 #[test]
 fn the_manuals_commands_add_a_vip_revert_it_and_restore_the_cluster() -> Result<()> {
-    let (mut site, added) = (Site::new()?, IpAddr::from([192, 168, 1, 101]));
+    let (mut site, added) = (ListedHosts::new()?, IpAddr::from([192, 168, 1, 101]));
     (0..3).try_for_each(|host| site.start(host))?;
     let (old_cluster, _) = site.wait_until_ready(0)?;
     let (file, changing) = (site.path(0, "cluster.toml"), examples("changing.md", "sh"));

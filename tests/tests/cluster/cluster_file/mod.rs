@@ -16,7 +16,7 @@ use leasehold_tests::{Folder, examples, settings};
 const NAMES: [&str; 4] = ["ds1", "ds2", "web1", "ds3"];
 const WITNESS: usize = 2;
 
-struct Site {
+struct ListedHosts {
     daemons: [Option<Process>; 4],
     pins: Vec<PinDir>,
     hosts: Vec<Host>,
@@ -26,7 +26,7 @@ struct Site {
     binary: String,
 }
 
-impl Site {
+impl ListedHosts {
     fn new() -> Result<Self> {
         let (lan, client) = (Lan::new("service", "192.168.1.0/24", None)?, Host::new("client")?);
         lan.attach(&client, "eth0", 50)?;
@@ -118,7 +118,7 @@ impl Site {
     }
 }
 
-impl Drop for Site {
+impl Drop for ListedHosts {
     fn drop(&mut self) {
         for daemon in self.daemons.iter().flatten() {
             if std::thread::panicking() {
@@ -131,7 +131,7 @@ impl Drop for Site {
 
 #[test]
 fn one_file_founds_a_cluster_that_replaces_wiped_hosts_and_takes_new_ones() -> Result<()> {
-    let (mut site, vip) = (Site::new()?, IpAddr::from([192, 168, 1, 100]));
+    let (mut site, vip) = (ListedHosts::new()?, IpAddr::from([192, 168, 1, 100]));
     site.start(1)?;
     site.start(0)?;
     site.assert_waits(0, "web1 at 192.168.1.183:7400: no answer");
@@ -163,7 +163,7 @@ fn one_file_founds_a_cluster_that_replaces_wiped_hosts_and_takes_new_ones() -> R
 
 #[test]
 fn a_listed_host_leaves_only_after_its_file_is_deleted() -> Result<()> {
-    let mut site = Site::new()?;
+    let mut site = ListedHosts::new()?;
     (0..3).try_for_each(|host| site.start(host))?;
     site.wait_until_ready(WITNESS)?;
     let file = site.path(WITNESS, "cluster.toml");
@@ -181,7 +181,7 @@ fn a_listed_host_leaves_only_after_its_file_is_deleted() -> Result<()> {
 
 #[test]
 fn a_witness_without_a_directors_files_carries_a_failover() -> Result<()> {
-    let (mut site, vip) = (Site::new()?, IpAddr::from([192, 168, 1, 100]));
+    let (mut site, vip) = (ListedHosts::new()?, IpAddr::from([192, 168, 1, 100]));
     (0..3).try_for_each(|host| site.start(host))?;
     site.wait_until_ready(0)?;
     let observer = site.lan.observe(&site.client, &[vip])?;
@@ -193,7 +193,7 @@ fn a_witness_without_a_directors_files_carries_a_failover() -> Result<()> {
 
 #[test]
 fn a_witness_with_the_directors_secret_votes_and_every_member_names_the_remedy() -> Result<()> {
-    let mut site = Site::new()?;
+    let mut site = ListedHosts::new()?;
     let secrets = [0, 1, WITNESS].map(|host| site.path(host, "secret").display().to_string());
     fs::copy(&secrets[0], &secrets[WITNESS]).expect("a copy");
     (0..3).try_for_each(|host| site.start(host))?;
@@ -216,7 +216,7 @@ fn a_witness_with_the_directors_secret_votes_and_every_member_names_the_remedy()
 
 #[test]
 fn the_file_of_the_tutorial_gives_a_vip() -> Result<()> {
-    let (mut site, vip) = (Site::new()?, IpAddr::from([192, 168, 1, 100]));
+    let (mut site, vip) = (ListedHosts::new()?, IpAddr::from([192, 168, 1, 100]));
     let text = examples("getting-started.md", "toml")[0].replace(".183", ".184");
     for host in [3, 1, 0] {
         fs::write(site.path(host, "cluster.toml"), &text).expect("a file");
@@ -229,7 +229,7 @@ fn the_file_of_the_tutorial_gives_a_vip() -> Result<()> {
 
 #[test]
 fn hosts_that_disagree_found_nothing_and_say_why() -> Result<()> {
-    let mut site = Site::new()?;
+    let mut site = ListedHosts::new()?;
     fs::write(site.path(WITNESS, "secret"), "x".repeat(32)).expect("a file");
     site.write_file(1..2, "ds3 = \"192.168.1.184\"\n");
     (0..3).try_for_each(|host| site.start(host))?;

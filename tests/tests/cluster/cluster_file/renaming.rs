@@ -6,9 +6,9 @@ use std::net::IpAddr;
 use leasehold_lab::cluster::SOON;
 use leasehold_lab::{Result, Returns};
 
-use super::Site;
+use super::ListedHosts;
 
-fn edit_files(site: &Site, old: &str, new: &str) {
+fn edit_files(site: &ListedHosts, old: &str, new: &str) {
     let text = fs::read_to_string(site.path(0, "cluster.toml")).expect("a file");
     assert!(text.contains(old), "{text}");
     for host in 0..3 {
@@ -16,7 +16,7 @@ fn edit_files(site: &Site, old: &str, new: &str) {
     }
 }
 
-fn leave_and_start(site: &mut Site, host: usize) -> Result<()> {
+fn leave_and_start(site: &mut ListedHosts, host: usize) -> Result<()> {
     site.cli(host, &["ok-to-stop", "--wait"])?;
     let output = site.cli(host, &["leave"])?;
     assert!(output.contains("joins as") && !output.contains("close --all"), "{output}");
@@ -31,7 +31,7 @@ fn leave_and_start(site: &mut Site, host: usize) -> Result<()> {
 
 #[test]
 fn a_host_leaves_without_an_error_and_joins_with_its_new_name_or_role() -> Result<()> {
-    let (mut site, vip) = (Site::new()?, IpAddr::from([192, 168, 1, 100]));
+    let (mut site, vip) = (ListedHosts::new()?, IpAddr::from([192, 168, 1, 100]));
     (0..3).try_for_each(|host| site.start(host))?;
     site.wait_until_ready(0)?;
     let observer = site.lan.observe(&site.client, &[vip])?;

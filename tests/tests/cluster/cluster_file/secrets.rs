@@ -8,11 +8,11 @@ use leasehold_lab::cluster::SOON;
 use leasehold_lab::{Program, Result, Signal, until};
 use leasehold_tests::assert_outages_below;
 
-use super::{Site, WITNESS};
+use super::{ListedHosts, WITNESS};
 
 #[test]
 fn every_member_shows_an_unfinished_rotation_and_the_old_secret_then_admits_nobody() -> Result<()> {
-    let (mut site, vip) = (Site::new()?, IpAddr::from([192, 168, 1, 100]));
+    let (mut site, vip) = (ListedHosts::new()?, IpAddr::from([192, 168, 1, 100]));
     let secrets = [0, 1, 2, 3].map(|host| site.path(host, "secret").display().to_string());
     (0..3).try_for_each(|host| site.start(host))?;
     site.wait_until_ready(0)?;
@@ -55,7 +55,7 @@ fn every_member_shows_an_unfinished_rotation_and_the_old_secret_then_admits_nobo
 
 #[test]
 fn an_empty_host_names_each_next_step() -> Result<()> {
-    let site = Site::new()?;
+    let site = ListedHosts::new()?;
     let host = &site.hosts[0];
     let said = |words: &str| {
         host.run("sh", &["-c", &format!("{} {words} 2>&1; true", site.binary)]).expect("a shell")

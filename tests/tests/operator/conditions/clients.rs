@@ -17,7 +17,7 @@ const URL: &str = "client_check = \"http://192.168.1.100/\"";
 const SHOWN_WITHIN: Duration = Duration::from_secs(10);
 
 /// nginx runs on every director, and ds1 is preferred.
-pub(super) struct Site {
+pub(super) struct NginxCluster {
     pub(super) cluster: Cluster,
     pub(super) servers: Vec<Nginx>,
 }
@@ -29,7 +29,7 @@ pub(super) fn config(settings: &str) -> String {
     )
 }
 
-impl Site {
+impl NginxCluster {
     pub(super) fn start(settings: &str) -> Result<Self> {
         Self::of(Cluster::start(&Plan::new(find_binary()?))?, settings)
     }
@@ -121,7 +121,7 @@ fn remove_rules(host: &Host, (family, _): Chain) -> Result<()> {
 
 #[test]
 fn by_default_a_vip_that_stops_answering_is_shown_and_stays() -> Result<()> {
-    let site = Site::start("")?;
+    let site = NginxCluster::start("")?;
     let (holder, switch) = (site.host(0), site.cluster.lan.bridge());
     let shown = ["degraded", "ping_unanswered"];
     site.wait_for_probes()?;
@@ -140,7 +140,7 @@ fn by_default_a_vip_that_stops_answering_is_shown_and_stays() -> Result<()> {
 
 #[test]
 fn a_full_conntrack_table_is_named() -> Result<()> {
-    let site = Site::start("")?;
+    let site = NginxCluster::start("")?;
     let holder = site.host(0);
     site.wait_for_probes()?;
     // Only the VIP is tracked, so that no entry expires and makes room.
@@ -166,7 +166,7 @@ fn a_full_conntrack_table_is_named() -> Result<()> {
 
 #[test]
 fn a_failing_service_is_shown_and_stays_during_a_pause() -> Result<()> {
-    let site = Site::start(URL)?;
+    let site = NginxCluster::start(URL)?;
     let (holder, shown) = (site.host(0), ["down", "client_check_failed"]);
     site.cluster.cli(0, &["pause", "10m"])?;
     for (way, chain, rule) in [
@@ -194,7 +194,7 @@ fn a_failing_service_is_shown_and_stays_during_a_pause() -> Result<()> {
 #[test]
 fn a_failed_check_gives_each_director_its_turn_until_clients_are_served() -> Result<()> {
     let plan = Plan { directors: 2, witness: true, ..Plan::new(find_binary()?) };
-    let site = Site::of(Cluster::start(&plan)?, "client_check = 80")?;
+    let site = NginxCluster::of(Cluster::start(&plan)?, "client_check = 80")?;
     let cluster = &site.cluster;
     let mistyped = cluster.apply_with("toml", &config("client_check = 88"), &["--keep-serving"]);
     let refusal = mistyped.expect_err("nothing listens there").to_string();
@@ -228,7 +228,7 @@ fn a_failed_check_gives_each_director_its_turn_until_clients_are_served() -> Res
 fn a_network_that_blocks_pings_from_the_start_is_no_alarm() -> Result<()> {
     let cluster = Cluster::start(&Plan::new(find_binary()?))?;
     add_rule(cluster.lan.bridge(), SWITCH, "ip daddr VIP ip protocol icmp counter drop")?;
-    let site = Site::of(cluster, "")?;
+    let site = NginxCluster::of(cluster, "")?;
     site.assert_steady("ok", SHOWN_WITHIN);
     let rules = site.cluster.lan.bridge().run("nft", &["list table bridge fault"])?;
     assert!(!rules.contains("packets 0 "), "{rules}");
@@ -242,7 +242,7 @@ fn a_busy_cluster_that_loses_packets_raises_no_alarm() -> Result<()> {
     let pinged = "[instance.www]\nvirtual_router_id = 52\ninterface = \"eth0\"\n\
                   virtual_ipaddress = [\"192.168.1.101/24\"]\ndirector.ds2.priority = 150";
     let cluster = Cluster::start(&Plan::as_shipped(find_binary()?))?;
-    let site = Site::of(cluster, &format!("{URL}\n{pinged}"))?;
+    let site = NginxCluster::of(cluster, &format!("{URL}\n{pinged}"))?;
     let Cluster { client, lan, .. } = &site.cluster;
     site.cluster.settled_on("www", 1)?;
     let other_epoch = || site.cluster.instance("www").expect("a status")["epoch"].clone();

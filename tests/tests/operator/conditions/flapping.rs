@@ -8,7 +8,7 @@ use leasehold_lab::find_binary;
 use leasehold_lab::peers::nginx::Nginx;
 use leasehold_tests::examples;
 
-use super::clients::{Site, config};
+use super::clients::{NginxCluster, config};
 use super::views::{assert_shown, wait_for};
 
 /// The setting that the condition gives.
@@ -23,7 +23,7 @@ fn advice(cluster: &Cluster) -> Result<String> {
 fn a_service_in_a_crash_loop_gets_a_preempt_delay() -> Result<()> {
     let tracked = "track_endpoint = { web = {} }\n[endpoint.web]\nurl = \"tcp://127.0.0.1:80\"\n\
                    interval_ms = 200";
-    let mut site = Site::start(tracked)?;
+    let mut site = NginxCluster::start(tracked)?;
     for _ in 0..3 {
         site.servers[0].process().kill_tree()?;
         site.cluster.wait_for("a move", |this| this.holder("web").filter(|holder| *holder != 0))?;
@@ -40,7 +40,7 @@ fn a_service_in_a_crash_loop_gets_a_preempt_delay() -> Result<()> {
 
 #[test]
 fn a_guest_that_a_backup_pauses_gets_a_ttl_and_the_manuals_ttl_carries_it() -> Result<()> {
-    let site = Site::of(Cluster::start(&Plan::as_shipped(find_binary()?))?, "")?;
+    let site = NginxCluster::of(Cluster::start(&Plan::as_shipped(find_binary()?))?, "")?;
     let cluster = &site.cluster;
     let moves_in_a_pause = || -> Result<bool> {
         let before = site.epoch();

@@ -6,13 +6,13 @@ use leasehold_lab::cluster::{Cluster, Plan};
 use leasehold_lab::site::NatSite;
 use leasehold_lab::{Lan, Result, find_binary};
 
-use super::clients::Site;
+use super::clients::NginxCluster;
 use super::views::wait_for;
 
 const REMOTE_CLIENT: &str = "198.18.0.9";
 
 /// The client is also the router. `selector` is that of the rule.
-fn start(selector: &str) -> Result<(Site, Lan)> {
+fn start(selector: &str) -> Result<(NginxCluster, Lan)> {
     let cluster = Cluster::start(&Plan::new(find_binary()?))?;
     let management = Lan::new("management", "10.98.0.0/24", None)?;
     let router = cluster.lan.port(&cluster.client)?.v4.expect("an address");
@@ -27,7 +27,7 @@ fn start(selector: &str) -> Result<(Site, Lan)> {
         node.host.sysctl("net.ipv4.conf.eth0.rp_filter", "0")?;
         node.host.sysctl("net.ipv4.conf.all.rp_filter", "1")?;
     }
-    Ok((Site::of(cluster, "")?, management))
+    Ok((NginxCluster::of(cluster, "")?, management))
 }
 
 fn ping_from_afar(cluster: &Cluster) -> Result<()> {

@@ -5,7 +5,7 @@ use leasehold_lab::{Process, Program, Result, Signal, find_binary};
 
 use super::round_trip::{changes_nothing, switch};
 use super::setup::Setup;
-use super::site::Site;
+use super::site::KeepalivedHosts;
 
 const CLUSTER_FILE: &str = "/etc/leasehold/cluster.toml";
 
@@ -19,7 +19,7 @@ fn assert_refused(result: Result<String>, reason: &str) {
 fn a_check_runs_once_it_is_allowed_and_must_pass_before_the_switch() -> Result<()> {
     let mut setup = Setup::read("init_fail");
     setup.conf = setup.conf.replace("--quiet", "--needs-environment");
-    let mut site = Site::start(setup)?;
+    let mut site = KeepalivedHosts::start(setup)?;
     changes_nothing(&mut site, |site| {
         assert!(site.begin_rehearsal()?.contains("/etc/lab/check"));
         assert!(site.migrate("status").is_err());
@@ -47,7 +47,7 @@ fn a_check_runs_once_it_is_allowed_and_must_pass_before_the_switch() -> Result<(
 
 #[test]
 fn a_rehearsal_outlasts_the_faults_of_both_programs() -> Result<()> {
-    let mut site = Site::start(Setup::read("virtual_mac"))?;
+    let mut site = KeepalivedHosts::start(Setup::read("virtual_mac"))?;
     changes_nothing(&mut site, |site| {
         site.rehearse()?;
         let cluster = &mut site.cluster;
@@ -82,7 +82,7 @@ fn a_rehearsal_outlasts_the_faults_of_both_programs() -> Result<()> {
 
 #[test]
 fn a_failed_switch_restores_keepalived_and_can_be_repeated() -> Result<()> {
-    let mut site = Site::start(Setup::read("notify_backup_stops_the_service"))?;
+    let mut site = KeepalivedHosts::start(Setup::read("notify_backup_stops_the_service"))?;
     site.write(0, "/etc/lab/before-stop", "echo 'Access denied' >&2; exit 4");
     changes_nothing(&mut site, |site| {
         site.rehearse()?;
@@ -106,7 +106,7 @@ fn a_failed_switch_restores_keepalived_and_can_be_repeated() -> Result<()> {
 }
 
 /// Starts a switch by hand, and waits for its first instruction.
-fn begin_by_hand(site: &Site) -> Result<Process> {
+fn begin_by_hand(site: &KeepalivedHosts) -> Result<Process> {
     let node = &site.directors()[0];
     let program = Program::new("switch", find_binary()?).arg("--data-dir").arg(&node.data_dir);
     let command = program.args(["migrate", "switch", "--by-hand"]).start(&node.host)?;
@@ -116,7 +116,7 @@ fn begin_by_hand(site: &Site) -> Result<Process> {
 
 #[test]
 fn a_switch_by_hand_waits_for_the_operator_and_can_be_cancelled() -> Result<()> {
-    let mut site = Site::start(Setup::read("notify_backup_stops_the_service"))?;
+    let mut site = KeepalivedHosts::start(Setup::read("notify_backup_stops_the_service"))?;
     changes_nothing(&mut site, |site| {
         site.rehearse()?;
         let command = begin_by_hand(site)?;
@@ -138,7 +138,7 @@ fn a_switch_by_hand_waits_for_the_operator_and_can_be_cancelled() -> Result<()> 
 
 #[test]
 fn a_refused_or_cancelled_rehearsal_leaves_nothing_to_apply() -> Result<()> {
-    let mut site = Site::start(Setup::read("notify_backup_stops_the_service"))?;
+    let mut site = KeepalivedHosts::start(Setup::read("notify_backup_stops_the_service"))?;
     changes_nothing(&mut site, |site| {
         let (members, conf) = (site.read(0, CLUSTER_FILE), site.read(0, "/run/ds2.conf"));
         let block = "static_ipaddress {\n    192.168.1.9/24 dev eth0\n}\n";

@@ -10,7 +10,7 @@ use leasehold_tests::{assert_outages_below, examples, longest_outage};
 
 use super::client::Rounds;
 use super::setup::Setup;
-use super::site::Site;
+use super::site::KeepalivedHosts;
 
 const OUTAGE_MAX: Duration = Duration::from_secs(1);
 
@@ -64,7 +64,7 @@ fn the_commands_of_the_manual() -> Result<()> {
     let mut setup = Setup::read("init_fail");
     // An operator would wait for the script's second result.
     setup.conf = setup.conf.replace("rise 2", "");
-    let mut site = Site::start(setup)?;
+    let mut site = KeepalivedHosts::start(setup)?;
     site.shell(0, "cp /etc/keepalived/keepalived.conf ds1.conf")?;
     switch(&mut site, |site| site.shell(0, &move_in.concat()).map(drop))?;
     for director in [1, 0] {
@@ -76,7 +76,7 @@ fn the_commands_of_the_manual() -> Result<()> {
 }
 
 fn round_trip(name: &str) -> Result<()> {
-    let mut site = Site::start(Setup::read(name))?;
+    let mut site = KeepalivedHosts::start(Setup::read(name))?;
     let network = site.state("network-state");
     let rehearsal = changes_nothing(&mut site, |site| site.rehearse())?;
     let (requests, seen) = switch(&mut site, |site| site.migrate("switch").map(drop))?;
@@ -98,8 +98,8 @@ fn round_trip(name: &str) -> Result<()> {
 
 /// Asserts that neither the client nor the hosts notice `work`.
 pub(super) fn changes_nothing(
-    site: &mut Site,
-    work: impl FnOnce(&mut Site) -> Result<()>,
+    site: &mut KeepalivedHosts,
+    work: impl FnOnce(&mut KeepalivedHosts) -> Result<()>,
 ) -> Result<Rounds> {
     let before = ["network-state", "settings"].map(|script| (script, site.state(script)));
     let observer = site.observe()?;
@@ -116,8 +116,8 @@ pub(super) fn changes_nothing(
 
 /// Asserts that `work` replaces keepalived quickly, and moves no VIP to another host.
 pub(super) fn switch(
-    site: &mut Site,
-    work: impl FnOnce(&Site) -> Result<()>,
+    site: &mut KeepalivedHosts,
+    work: impl FnOnce(&KeepalivedHosts) -> Result<()>,
 ) -> Result<(Rounds, Observation)> {
     let observer = site.observe()?;
     let requests = site.under_requests(|site| {
@@ -138,7 +138,7 @@ pub(super) fn switch(
     Ok((requests, seen))
 }
 
-fn go_back(site: &mut Site) -> Result<Observation> {
+fn go_back(site: &mut KeepalivedHosts) -> Result<Observation> {
     let observer = site.observe()?;
     if site.setup.back_without_quorum {
         for member in 1..site.cluster.nodes().len() {

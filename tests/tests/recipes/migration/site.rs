@@ -12,14 +12,14 @@ use serde_json::Value;
 use super::client::{self, Rounds};
 use super::setup::{Setup, for_director};
 
-pub(super) struct Site {
+pub(super) struct KeepalivedHosts {
     pub setup: Setup,
     pub cluster: Cluster,
     observer_host: Host,
     behind: Lan,
 }
 
-impl Site {
+impl KeepalivedHosts {
     pub(super) fn start(setup: Setup) -> Result<Self> {
         let shipped = Plan::as_shipped(find_binary()?);
         let or = |text: &Option<String>, usual: &'static str| -> &'static str {
@@ -265,7 +265,7 @@ impl Site {
     }
 }
 
-impl Drop for Site {
+impl Drop for KeepalivedHosts {
     fn drop(&mut self) {
         if std::thread::panicking() {
             for (index, node) in self.directors().iter().enumerate() {

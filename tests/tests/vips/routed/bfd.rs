@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 
 use leasehold_lab::{Result, find_binary};
 
-use super::site::{Daemon, Site, page};
+use super::site::{Daemon, RoutedCluster, page};
 
 /// The keepalived.conf of director `nth`. Each director tracks its own router, and ds1 has the
 /// highest priority. The router of ds1 is also a real server.
@@ -29,7 +29,7 @@ fn with_neighbour(config: String) -> String {
     config.replace("\nbfd\n", "\nbfd\n peer 10.0.1.1\n exit\n")
 }
 
-fn import(site: &Site) -> Result<String> {
+fn import(site: &RoutedCluster) -> Result<String> {
     let mut args = vec!["import".to_owned()];
     for nth in 1..=3 {
         let file = site.folder.join(format!("ds{nth}.conf"));
@@ -42,7 +42,7 @@ fn import(site: &Site) -> Result<String> {
 
 /// Replaces `leasehold` in the document with a wrapper script, because the binary is not installed.
 /// The wrapper also passes the test's socket paths.
-fn with_sockets(site: &Site, document: &str) -> Result<String> {
+fn with_sockets(site: &RoutedCluster, document: &str) -> Result<String> {
     let script = site.folder.join("leasehold");
     let text = format!(
         "#!/bin/sh\nat={}/$(ip netns identify)\n\
@@ -57,19 +57,19 @@ fn with_sockets(site: &Site, document: &str) -> Result<String> {
 
 fn a_vip_leaves_a_director_whose_session_is_down(daemon: Daemon) -> Result<()> {
     // Use long leases: the scripts keep a small machine busy, and this test measures no times.
-    let mut site = Site::new("wan")?;
+    let mut site = RoutedCluster::new("wan")?;
     for director in 0..3 {
         site.host(director).sysctl("net.ipv4.ip_forward", "1")?;
     }
     site.cluster.apply("toml", &import(&site)?)?;
-    let wait_for = |site: &Site, holder| {
+    let wait_for = |site: &RoutedCluster, holder| {
         site.cluster.wait_for("the holder, and the real server's state at ds1", |this| {
             let server = &this.status(0)?["virtual_servers"][0]["real_servers"][0];
             let expected = if holder == 0 { "up" } else { "down" };
             this.holder("web").filter(|current| *current == holder && server["state"] == expected)
         })
     };
-    let ask = |site: &Site, args: &[&str]| {
+    let ask = |site: &RoutedCluster, args: &[&str]| {
         site.host(0).run(&site.folder.join("leasehold").display().to_string(), args)
     };
     // No routing daemon runs yet. The VIP must be served anyway.
@@ -100,7 +100,7 @@ fn tracking_and_checks_follow_a_session_of_frr() -> Result<()> {
 
 #[test]
 fn a_vip_leaves_a_director_whose_routing_daemon_dies() -> Result<()> {
-    let mut site = Site::new("relaxed")?;
+    let mut site = RoutedCluster::new("relaxed")?;
     site.route(Daemon::Bird, |unchanged| unchanged)?;
     let document = page("routed.toml") + "preempt = false\n" + &page("router.toml");
     site.cluster.apply("toml", &with_sockets(&site, &document)?)?;

@@ -7,16 +7,16 @@ use std::time::Duration;
 
 use leasehold_lab::cluster::{Fault, SOON};
 use leasehold_lab::{Observer, Program, Result, Settings, now_ns};
-use site::{Daemon, Site, VIPS, page, vips};
+use site::{Daemon, RoutedCluster, VIPS, page, vips};
 
-fn observe(site: &Site) -> Result<Observer> {
+fn observe(site: &RoutedCluster) -> Result<Observer> {
     let observer = Observer::start_echo(&site.client, Settings::new("eth1", &vips()))?;
     observer.wait_for_all(SOON)?;
     Ok(observer)
 }
 
 /// Adds static routes that send the VIPs to a director.
-fn point_at(site: &Site, director: usize) -> Result<()> {
+fn point_at(site: &RoutedCluster, director: usize) -> Result<()> {
     let nth = director + 1;
     site.router.ip(&format!("route replace {} via 10.0.{nth}.2", VIPS[0]))?;
     site.router.ip(&format!("route replace {} via 2001:db8:{nth}::2", VIPS[1])).map(drop)
@@ -24,7 +24,7 @@ fn point_at(site: &Site, director: usize) -> Result<()> {
 
 #[test]
 fn the_fence_blocks_a_vip_that_stays_on_lo() -> Result<()> {
-    let site = Site::new("relaxed")?;
+    let site = RoutedCluster::new("relaxed")?;
     site.cluster.apply("toml", &(page("routed.toml") + "director.ds1.priority = 150\n"))?;
     point_at(&site, 0)?;
     let observer = observe(&site)?;
@@ -40,7 +40,7 @@ fn the_fence_blocks_a_vip_that_stays_on_lo() -> Result<()> {
 
 #[test]
 fn a_link_without_neighbours_carries_no_frame_and_causes_no_warning() -> Result<()> {
-    let site = Site::new("relaxed")?;
+    let site = RoutedCluster::new("relaxed")?;
     for director in 0..3 {
         // Create a substitute for a dummy interface, because not every kernel has dummy interfaces.
         // With IPv6 disabled, the kernel itself sends nothing on the substitute.
@@ -81,7 +81,7 @@ fn a_link_without_neighbours_carries_no_frame_and_causes_no_warning() -> Result<
 /// holder.
 #[test]
 fn the_bind_probe_at_startup_skips_a_routed_vip() -> Result<()> {
-    let mut site = Site::new("relaxed")?;
+    let mut site = RoutedCluster::new("relaxed")?;
     let wired = "director.ds1.priority = 150\n[instance.wired]\nvirtual_router_id = 2\n\
          interface = \"eth0\"\nvirtual_ipaddress = [\"192.168.1.100/24\"]\n\
          director.ds1.priority = 150\n";
@@ -113,7 +113,7 @@ fn frr_announces_the_holder_through_every_fault() -> Result<()> {
 
 #[expect(clippy::print_stdout, reason = "the silences are what the page quotes")]
 fn through_every_fault(daemon: Daemon) -> Result<()> {
-    let mut site = Site::new("relaxed")?;
+    let mut site = RoutedCluster::new("relaxed")?;
     site.route(daemon, |unchanged| unchanged)?;
     site.cluster.apply("toml", &(page("routed.toml") + "preempt = false\n"))?;
     // Test the freeze first, while the router's preferred director is the holder.
@@ -157,7 +157,7 @@ fn through_every_fault(daemon: Daemon) -> Result<()> {
 
 /// Waits until the VIPs have a lifetime of one second. The lifetime limits the outage after a
 /// freeze. On a busy machine, the lifetime can be checked exactly but the outage cannot.
-fn wait_for_brief_lifetimes(site: &Site, holder: usize) -> Result<()> {
+fn wait_for_brief_lifetimes(site: &RoutedCluster, holder: usize) -> Result<()> {
     site.cluster.wait_for("lifetimes of one second", |_| {
         let output = site.host(holder).ip("address show lo").ok()?;
         (output.matches("valid_lft 1sec").count() == VIPS.len()).then_some(())

@@ -18,7 +18,7 @@ pub(crate) enum Daemon {
     Frr,
 }
 
-pub(crate) struct Site {
+pub(crate) struct RoutedCluster {
     pub(crate) cluster: Cluster,
     pub(crate) router: Host,
     pub(crate) client: Host,
@@ -39,9 +39,9 @@ pub(crate) fn vips() -> [IpAddr; 2] {
     VIPS.map(|vip| vip.parse().expect("an address"))
 }
 
-impl Site {
+impl RoutedCluster {
     /// Builds the network, without routing daemons. The directors communicate on `eth0`.
-    pub(crate) fn new(profile: &'static str) -> Result<Site> {
+    pub(crate) fn new(profile: &'static str) -> Result<RoutedCluster> {
         let cluster = Cluster::start(&Plan { profile, ..Plan::new(find_binary()?) })?;
         let (router, client) = (Host::new("router")?, Host::new("far")?);
         router.sysctl("net.ipv4.ip_forward", "1")?;
@@ -61,7 +61,7 @@ impl Site {
             host.ip(&format!("route add default via 10.0.{nth}.1"))?;
             host.ip(&format!("route add default via 2001:db8:{nth}::1"))?;
         }
-        Ok(Site { cluster, router, client, daemons: Vec::new(), folder: Scratch::new()? })
+        Ok(RoutedCluster { cluster, router, client, daemons: Vec::new(), folder: Scratch::new()? })
     }
 
     pub(crate) fn host(&self, director: usize) -> &Host {

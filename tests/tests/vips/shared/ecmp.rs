@@ -33,7 +33,7 @@ const BGP: &str = "bfd on; connect delay time 1; connect retry time 1; error wai
 
 /// The cluster's client host acts as the router. The directors and real servers are on one side of
 /// it, and `client` is on the other.
-struct Site {
+struct EcmpCluster {
     cluster: Cluster,
     client: Host,
     real: Vec<Host>,
@@ -42,7 +42,7 @@ struct Site {
     _files: Scratch,
 }
 
-impl Site {
+impl EcmpCluster {
     fn start() -> Result<Self> {
         let cluster = Cluster::start(&plan("192.168.1.0/24", "eth0")?)?;
         let (router, client) = (&cluster.client, Host::new("far")?);
@@ -206,7 +206,7 @@ fn setting(name: &str, default: usize) -> usize {
 #[test]
 fn with_ipvs_no_connection_breaks_when_a_director_leaves_or_returns() -> Result<()> {
     with_module("ip_vs", || {
-        let mut site = Site::start()?;
+        let mut site = EcmpCluster::start()?;
         site.cluster.apply("toml", &config())?;
         site.wait_for_routes(&ALL)?;
         let (downloads, rate) = (setting("SHARED_DOWNLOADS", 36), setting("SHARED_RATE", 20));

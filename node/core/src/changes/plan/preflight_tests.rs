@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use leasehold_model::{Code, Network, NodeId};
 
-use super::tests::{Site, WEB, read, slots};
+use super::tests::{TwoDirectors, WEB, read, slots};
 use super::*;
 
 const POOL: &str = "192.0.2.1:80";
 
-fn change<T>(site: &Site, after: &str, ask: impl FnOnce(&Transition<'_>) -> T) -> T {
+fn change<T>(site: &TwoDirectors, after: &str, ask: impl FnOnce(&Transition<'_>) -> T) -> T {
     let (before, after, directors) = (&read(WEB), &read(after), &site.directors());
     let held = &BTreeMap::from([("web".to_owned(), NodeId(1))]);
     let both = [before, after].map(|config| slots(config, held, &[("web", 1), ("www", 2)]));
@@ -18,13 +18,13 @@ fn change<T>(site: &Site, after: &str, ask: impl FnOnce(&Transition<'_>) -> T) -
     ask(&Transition { before, after, cluster_before, cluster_after })
 }
 
-fn outages(site: &Site, after: &str, found: &[(u64, &Findings)]) -> Vec<String> {
+fn outages(site: &TwoDirectors, after: &str, found: &[(u64, &Findings)]) -> Vec<String> {
     let all = found.iter().map(|(node, found)| (NodeId(*node), (*found).clone())).collect();
     change(site, after, |change| change.judge(&all).outages)
 }
 
 fn passing() -> Findings {
-    Findings { report: Site::new().up, ..Findings::default() }
+    Findings { report: TwoDirectors::new().up, ..Findings::default() }
 }
 
 fn failing(instance: &str) -> Findings {
@@ -36,23 +36,23 @@ fn failing(instance: &str) -> Findings {
 #[test]
 fn a_vip_goes_down_only_if_no_director_passes_whatever_its_instance_is_called() {
     for name in ["web", "www"] {
-        let (site, after, fails) = (Site::new(), WEB.replace("web", name), &failing(name));
+        let (site, after, fails) = (TwoDirectors::new(), WEB.replace("web", name), &failing(name));
         assert_eq!(
             outages(&site, &after, &[(1, fails), (2, fails)]),
             ["192.0.2.1, 192.0.2.2 of web would go down (no director can hold it: \
               ds1: fault: no; ds2: fault: no)"]
         );
         assert!(outages(&site, &after, &[(1, fails), (2, &passing())]).is_empty());
-        let drained = Site { drained: true, ..site };
+        let drained = TwoDirectors { drained: true, ..site };
         assert_eq!(outages(&drained, &after, &[(1, fails), (2, &passing())]).len(), 1);
     }
 }
 
 #[test]
 fn a_director_that_did_not_try_is_presumed_to_be_like_the_others() {
-    let lost = outages(&Site::new(), WEB, &[(2, &failing("web"))]);
+    let lost = outages(&TwoDirectors::new(), WEB, &[(2, &failing("web"))]);
     assert!(lost[0].contains("ds1: fault: not tried"), "{lost:?}");
-    assert!(outages(&Site::new(), WEB, &[(2, &passing())]).is_empty());
+    assert!(outages(&TwoDirectors::new(), WEB, &[(2, &passing())]).is_empty());
 }
 
 #[test]
@@ -61,7 +61,7 @@ fn a_check_that_breaks_everywhere_must_not_move_a_vip_to_a_dead_service() {
     broken.report.conditions.add("web", Code::ScriptCannotStart, "a typo");
     let after = WEB.to_owned() + "[instance.web.director.ds2]\npriority = 200\n";
     let lost = |found: &Findings| {
-        change(&Site::new(), &after, |change| {
+        change(&TwoDirectors::new(), &after, |change| {
             let mut directors = change.cluster_before.directors.to_vec();
             directors[1].report = Some(&dead);
             let cluster_before = ClusterView { directors: &directors, ..change.cluster_before };
@@ -76,13 +76,13 @@ fn a_check_that_breaks_everywhere_must_not_move_a_vip_to_a_dead_service() {
 #[test]
 fn what_is_down_already_blocks_nothing() {
     let fails = &failing("web");
-    let site = Site { up: fails.report.clone(), drained: false };
+    let site = TwoDirectors { up: fails.report.clone(), drained: false };
     assert!(outages(&site, WEB, &[(1, fails), (2, fails)]).is_empty());
 }
 
 #[test]
 fn a_pool_is_judged_on_its_holder() {
-    let (site, after) = (Site::new(), WEB.replace("10.0.0.", "10.0.1."));
+    let (site, after) = (TwoDirectors::new(), WEB.replace("10.0.0.", "10.0.1."));
     let mut down =
         Findings { pools_down: [(POOL.to_owned(), "no".to_owned())].into(), ..passing() };
     assert_eq!(
@@ -100,7 +100,7 @@ fn effects_name_removed_and_moved_vips_and_a_new_weight_costs_no_prediction() {
     let after = WEB.replace(", \"192.0.2.2/24\"", "").replace("1:80", "1:88")
         + "[instance.web.director.ds2]\npriority = 200\n";
     assert_eq!(
-        change(&Site::new(), &after, |change| change.effects()),
+        change(&TwoDirectors::new(), &after, |change| change.effects()),
         [
             "removed: 192.0.2.2 of web",
             "moving from ds1 to ds2: 192.0.2.1 of web",

@@ -133,12 +133,12 @@ pub(super) fn slots<'a>(
 }
 
 /// Two directors; a test may drain the second or give it a higher priority.
-pub(super) struct Site {
+pub(super) struct TwoDirectors {
     pub(super) up: MemberReport,
     pub(super) drained: bool,
 }
 
-impl Site {
+impl TwoDirectors {
     pub(super) fn new() -> Self {
         let interfaces_up = ["eth0".to_owned()].into();
         // No director has checked a revision that is only planned.
@@ -196,7 +196,7 @@ impl Site {
 
 #[test]
 fn a_preemption_is_predicted_with_its_delay() {
-    let (site, before) = (Site::new(), read(WEB));
+    let (site, before) = (TwoDirectors::new(), read(WEB));
     let higher = "[instance.web.director.ds2]\npriority = 200\n";
     let moves = |text: &str| site.moves(&before, &read(text), &[("web", 1)], &[("web", 1)]);
     let now = moves(&(WEB.to_owned() + higher));
@@ -205,7 +205,7 @@ fn a_preemption_is_predicted_with_its_delay() {
     assert_eq!(moves(&delayed), ["web: ds1 -> ds2 (ds2 has the higher priority; within 5 s)"]);
     let never = WEB.replace("priority = 100", "priority = 100\npreempt = false") + higher;
     assert!(moves(&never).is_empty());
-    let mut drained = Site::new();
+    let mut drained = TwoDirectors::new();
     drained.drained = true;
     let after = read(&(WEB.to_owned() + higher));
     assert!(drained.moves(&before, &after, &[("web", 1)], &[("web", 1)]).is_empty());
@@ -213,7 +213,8 @@ fn a_preemption_is_predicted_with_its_delay() {
 
 #[test]
 fn a_pending_handover_ends_at_a_newer_pin() {
-    let (site, config, held) = (Site::new(), read(WEB), [("web".to_owned(), NodeId(1))].into());
+    let (site, config, held) =
+        (TwoDirectors::new(), read(WEB), [("web".to_owned(), NodeId(1))].into());
     let mut directors = site.directors();
     directors.push(Director { node: NodeId(3), name: "ds3", ..directors[0] });
     for (pin, to) in [(2, "ds2"), (3, "ds3")] {
@@ -232,7 +233,7 @@ fn a_pending_handover_ends_at_a_newer_pin() {
 
 #[test]
 fn a_director_that_still_checks_itself_is_expected_to_preempt() {
-    let (mut site, before) = (Site::new(), read(WEB));
+    let (mut site, before) = (TwoDirectors::new(), read(WEB));
     site.up.conditions.insert(Some("web"), Condition::bind_untested());
     site.up.ways = Some(Connectivity { looking: true, ..Connectivity::default() });
     let after = read(&format!("{WEB}[instance.web.director.ds2]\npriority = 200\n"));
@@ -242,7 +243,7 @@ fn a_director_that_still_checks_itself_is_expected_to_preempt() {
 
 #[test]
 fn added_and_removed_instances_are_listed_as_moves() {
-    let (site, before) = (Site::new(), read(WEB));
+    let (site, before) = (TwoDirectors::new(), read(WEB));
     let after = read(&(WEB.to_owned() + MAIL));
     let held = [("web", 1)];
     let groups = [("web", 1), ("mail", 2)];
@@ -254,7 +255,7 @@ fn added_and_removed_instances_are_listed_as_moves() {
 #[test]
 fn a_rename_that_keeps_the_lease_is_no_move() {
     let (before, after) = (read(WEB), read(&WEB.replace("instance.web", "instance.www")));
-    let (site, holder) = (Site::new(), |name: &str| [(name.to_owned(), NodeId(1))].into());
+    let (site, holder) = (TwoDirectors::new(), |name: &str| [(name.to_owned(), NodeId(1))].into());
     let (slots, held) = (slots(&after, &holder("www"), &[("www", 1)]), holder("web"));
     let directors = site.directors();
     let cluster =
@@ -265,7 +266,7 @@ fn a_rename_that_keeps_the_lease_is_no_move() {
 
 #[test]
 fn an_instance_without_an_eligible_director_is_listed_with_the_reasons() {
-    let (site, before) = (Site::new(), read(WEB));
+    let (site, before) = (TwoDirectors::new(), read(WEB));
     let after = read(&WEB.replace("eth0", "eth9"));
     let actual = site.moves(&before, &after, &[("web", 1)], &[("web", 1)]);
     let bars = "ds1: interface eth9 is down or missing; ds2: interface eth9 is down or missing";
@@ -277,14 +278,14 @@ fn an_instance_without_an_eligible_director_is_listed_with_the_reasons() {
 
 #[test]
 fn a_drained_holder_without_a_successor_keeps_serving() {
-    let site = Site { drained: true, ..Site::new() };
+    let site = TwoDirectors { drained: true, ..TwoDirectors::new() };
     let config = read(&format!("{WEB}[instance.web.director.ds1]\ninterface = \"eth9\"\n"));
     assert_eq!(site.moves(&config, &config, &[("web", 2)], &[("web", 1)]), [""; 0]);
 }
 
 #[test]
 fn a_vip_that_changes_its_instance_waits_for_its_old_holder() {
-    let site = Site::new();
+    let site = TwoDirectors::new();
     let before = read(&(WEB.to_owned() + MAIL));
     let after = WEB.replace(", \"192.0.2.2/24\"", "")
         + &MAIL.replace("[\"192.0.2.3/24\"]", "[\"192.0.2.3/24\", \"192.0.2.2/24\"]");
@@ -296,7 +297,7 @@ fn a_vip_that_changes_its_instance_waits_for_its_old_holder() {
 
 #[test]
 fn an_instance_that_joins_a_sync_group_goes_where_the_group_is() {
-    let site = Site::new();
+    let site = TwoDirectors::new();
     let before = read(&(WEB.to_owned() + MAIL));
     let group = "[sync_group.both]\nmembers = [\"mail\", \"web\"]\n";
     let after = read(&(WEB.to_owned() + MAIL + group));
@@ -330,7 +331,7 @@ fn crowd(count: u8) -> Plan {
     let after = before.replacen("eth0\"", "eth0\"\npriority = 99", 1);
     let held: Vec<(&str, u64)> = names.iter().map(|name| (name.as_str(), 1)).collect();
     let groups: Vec<(&str, u32)> = names.iter().map(String::as_str).zip(1..).collect();
-    Site::new().plan(&read(&before), &read(&after), &held, &groups)
+    TwoDirectors::new().plan(&read(&before), &read(&after), &held, &groups)
 }
 
 #[test]
@@ -351,7 +352,8 @@ fn web_with(line: &str) -> Config {
 
 #[test]
 fn a_mistyped_tracked_interface_takes_the_instance_away_and_its_removal_brings_it_back() {
-    let (mut site, good, bad) = (Site::new(), read(WEB), web_with("track_interface.eth9 = {}"));
+    let (mut site, good, bad) =
+        (TwoDirectors::new(), read(WEB), web_with("track_interface.eth9 = {}"));
     let fault = "tracked interface eth9 is down or missing";
     let away = site.moves(&good, &bad, &[("web", 1)], &[("web", 1)]).concat();
     assert!(away.starts_with("web: ds1 -> nobody") && away.contains(fault), "{away}");

@@ -28,7 +28,7 @@ fn instance(numbers: impl IntoIterator<Item = u8>) -> Instance {
 
 /// A director, and the behaviour of the other machines on its link.
 #[derive(Default)]
-struct Site {
+struct DirectorOnLink {
     detector: ConflictDetector,
     hello_senders: BTreeMap<Mac, bool>,
     /// The MAC address that replies for each VIP, by the VIP's last octet.
@@ -37,7 +37,7 @@ struct Site {
     probes: Vec<LinkedVip>,
 }
 
-impl Site {
+impl DirectorOnLink {
     fn beside_another_cluster(instance: Instance) -> Self {
         let mut site =
             Self { hello_senders: [(OWN, true), (OTHER, false)].into(), ..Self::default() };
@@ -76,7 +76,7 @@ impl Site {
 
 #[test]
 fn a_probe_that_was_not_sent_clears_nothing() {
-    let mut site = Site::beside_another_cluster(instance([1]));
+    let mut site = DirectorOnLink::beside_another_cluster(instance([1]));
     for _ in 0..LATER_PROBES {
         site.probes.clear();
         site.run(1);
@@ -88,7 +88,8 @@ fn a_probe_that_was_not_sent_clears_nothing() {
 
 #[test]
 fn without_another_cluster_nothing_is_probed_and_no_new_vip_waits() {
-    let mut site = Site { hello_senders: [(OWN, true)].into(), ..Site::default() };
+    let mut site =
+        DirectorOnLink { hello_senders: [(OWN, true)].into(), ..DirectorOnLink::default() };
     site.run(LISTENING_ROUNDS);
     assert!(!site.allows(1), "it has not listened for long enough");
     site.run(1);
@@ -100,7 +101,7 @@ fn without_another_cluster_nothing_is_probed_and_no_new_vip_waits() {
 
 #[test]
 fn a_vip_of_another_cluster_stays_blocked_during_its_failovers_until_it_is_released() {
-    let mut site = Site::beside_another_cluster(instance([1]));
+    let mut site = DirectorOnLink::beside_another_cluster(instance([1]));
     site.responders.insert(1, OTHER);
     site.run(1);
     assert_eq!(site.report().checked, Revision(0));
@@ -116,7 +117,7 @@ fn a_vip_of_another_cluster_stays_blocked_during_its_failovers_until_it_is_relea
 
 #[test]
 fn a_cluster_that_is_gone_blocks_nothing_and_gets_the_vip_if_it_returns() {
-    let mut site = Site::beside_another_cluster(instance([1]));
+    let mut site = DirectorOnLink::beside_another_cluster(instance([1]));
     site.responders.insert(1, OTHER);
     site.run(5);
     let other = (std::mem::take(&mut site.hello_senders), std::mem::take(&mut site.responders));
@@ -133,7 +134,7 @@ fn a_cluster_that_is_gone_blocks_nothing_and_gets_the_vip_if_it_returns() {
 #[test]
 fn a_proxy_blocks_nothing_even_with_a_virtual_mac_address() {
     for proxy in [PROXY, VIRTUAL] {
-        let mut site = Site::beside_another_cluster(instance([1]));
+        let mut site = DirectorOnLink::beside_another_cluster(instance([1]));
         site.responders.insert(1, proxy);
         site.run(FIRST_PROBES + 1);
         assert!(site.allows(1));
@@ -143,7 +144,8 @@ fn a_proxy_blocks_nothing_even_with_a_virtual_mac_address() {
 #[test]
 fn a_free_vip_is_checked_until_it_is_held_and_never_after() {
     for is_held in [false, true] {
-        let mut site = Site { is_held, ..Site::beside_another_cluster(instance([1])) };
+        let mut site =
+            DirectorOnLink { is_held, ..DirectorOnLink::beside_another_cluster(instance([1])) };
         site.run(FIRST_PROBES + 1);
         site.responders.insert(1, OTHER);
         site.run(2);
@@ -153,7 +155,8 @@ fn a_free_vip_is_checked_until_it_is_held_and_never_after() {
 
 #[test]
 fn only_the_new_vip_of_a_served_instance_is_blocked() {
-    let mut site = Site { is_held: true, ..Site::beside_another_cluster(instance([1])) };
+    let mut site =
+        DirectorOnLink { is_held: true, ..DirectorOnLink::beside_another_cluster(instance([1])) };
     site.responders = [(1, OWN), (2, OTHER)].into();
     site.run(2);
     site.configure(instance([1, 2]));
@@ -167,7 +170,8 @@ fn only_the_new_vip_of_a_served_instance_is_blocked() {
 fn a_virtual_mac_address_is_this_clusters_only_while_it_holds_the_instance() {
     for is_held in [false, true] {
         let instance = Instance { use_vmac: Some(Vmac::default()), ..instance([1]) };
-        let mut site = Site { is_held, ..Site::beside_another_cluster(instance) };
+        let mut site =
+            DirectorOnLink { is_held, ..DirectorOnLink::beside_another_cluster(instance) };
         site.responders.insert(1, VIRTUAL);
         site.run(FIRST_PROBES + 1);
         assert_eq!(site.allows(1), is_held);
@@ -178,12 +182,12 @@ fn a_virtual_mac_address_is_this_clusters_only_while_it_holds_the_instance() {
 fn an_instance_that_yields_is_not_checked() {
     let mut instance = instance([1]);
     instance.adverts.foreign_master = ForeignMaster::Yield;
-    assert!(Site::beside_another_cluster(instance).allows(1));
+    assert!(DirectorOnLink::beside_another_cluster(instance).allows(1));
 }
 
 #[test]
 fn many_vips_are_probed_in_turn() {
-    let mut site = Site::beside_another_cluster(instance(0..=255));
+    let mut site = DirectorOnLink::beside_another_cluster(instance(0..=255));
     site.responders.insert(255, OTHER);
     site.run(1);
     assert_eq!(site.probes.len(), PROBES_PER_ROUND);

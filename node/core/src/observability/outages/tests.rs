@@ -21,7 +21,7 @@ struct Director {
 }
 
 /// ds1, at index 0, serves `web`, and ds2 has just heard it.
-struct Site {
+struct WatchingPair {
     state: Arc<State>,
     directors: [Director; 2],
     now: BootNanos,
@@ -34,7 +34,7 @@ fn director(daemon: Daemon, saved: Sightings) -> Director {
     Director { watch: OutageWatch::new(daemon, saved), local, times }
 }
 
-impl Site {
+impl WatchingPair {
     fn new(settings: &str) -> Self {
         let nodes = [NodeId(1), NodeId(2)];
         let members = crate::fixtures::directors(2, FORMAT);
@@ -147,7 +147,7 @@ impl Site {
 
 #[test]
 fn a_handover_counts_from_the_closing_of_the_old_fence() {
-    let mut site = Site::new("");
+    let mut site = WatchingPair::new("");
     site.pass(80);
     site.close(0);
     site.pass(7);
@@ -158,7 +158,7 @@ fn a_handover_counts_from_the_closing_of_the_old_fence() {
 
 #[test]
 fn a_slow_reply_of_the_old_holder_counts_more_than_its_later_renewals() {
-    let mut site = Site { delivery: Precision::About, ..Site::new("") };
+    let mut site = WatchingPair { delivery: Precision::About, ..WatchingPair::new("") };
     site.close(0);
     site.pass(2000);
     site.directors[1].times.handle_heard((NodeId(1), 1), site.now);
@@ -168,7 +168,7 @@ fn a_slow_reply_of_the_old_holder_counts_more_than_its_later_renewals() {
 
 #[test]
 fn a_silent_holder_counts_from_when_it_was_heard_even_across_a_restart() {
-    let mut site = Site::new("");
+    let mut site = WatchingPair::new("");
     site.pass(900);
     assert_eq!(site.running(1), None);
     site.pass(14_100);
@@ -183,7 +183,7 @@ fn a_silent_holder_counts_from_when_it_was_heard_even_across_a_restart() {
 #[test]
 fn a_restarted_holder_learns_the_outage_from_a_peer_or_gives_a_lower_bound() {
     for (reaches_peer, outage) in [(true, "5.0 s"), (false, "at least 2.0 s")] {
-        let mut site = Site::new("");
+        let mut site = WatchingPair::new("");
         let lease = [(WEB, site.epoch())];
         site.directors[1].times.handle_release(NodeId(1), &lease, TTL, site.now);
         site.pass(3000);
@@ -197,7 +197,7 @@ fn a_restarted_holder_learns_the_outage_from_a_peer_or_gives_a_lower_bound() {
 
 #[test]
 fn a_grant_that_was_never_served_does_not_end_the_outage() {
-    let mut site = Site::new("");
+    let mut site = WatchingPair::new("");
     site.close(0);
     site.grant(1, Cause::Unserviceable);
     site.pass(4000);
@@ -209,7 +209,7 @@ fn a_grant_that_was_never_served_does_not_end_the_outage() {
 
 #[test]
 fn a_sighting_from_before_a_missed_tenure_is_not_used() {
-    let mut site = Site::new("");
+    let mut site = WatchingPair::new("");
     let stale = Sighting::new(site.epoch(), site.now, Precision::About);
     site.grant(0, Cause::Expired);
     site.serve(0, false);
@@ -224,7 +224,7 @@ fn a_sighting_from_before_a_missed_tenure_is_not_used() {
 #[test]
 fn the_lapse_of_a_frozen_holder_counts_from_its_deadline() {
     for (format, counted_ms) in [(OUTAGES, 4000), (OUTAGES - 1, 0)] {
-        let mut site = Site::new("");
+        let mut site = WatchingPair::new("");
         site.commit(Command::Started { node: NodeId(2), incarnation: 1, format });
         site.pass(5000);
         site.close(0);
@@ -235,7 +235,7 @@ fn the_lapse_of_a_frozen_holder_counts_from_its_deadline() {
 
 #[test]
 fn an_outage_in_a_cloud_lasts_until_the_addresses_arrive() {
-    let mut site = Site::new(CLOUD);
+    let mut site = WatchingPair::new(CLOUD);
     site.close(0);
     site.grant(1, Cause::Moved);
     site.bind(1);
@@ -249,7 +249,7 @@ fn an_outage_in_a_cloud_lasts_until_the_addresses_arrive() {
 
 #[test]
 fn only_a_lost_cloud_address_interrupts_a_tenure() {
-    let mut site = Site::new(CLOUD);
+    let mut site = WatchingPair::new(CLOUD);
     site.directors[0].local.attachments.clear();
     site.update(0);
     assert_eq!(site.running(0), None, "the settings may have changed");
@@ -260,7 +260,7 @@ fn only_a_lost_cloud_address_interrupts_a_tenure() {
 
 #[test]
 fn the_time_of_a_foreign_master_is_no_outage() {
-    let mut site = Site::new("");
+    let mut site = WatchingPair::new("");
     site.close(0);
     let cause = Cause::Yielded;
     site.commit(Command::Release { group: WEB, epoch: site.epoch(), next: None, cause });
@@ -272,7 +272,7 @@ fn the_time_of_a_foreign_master_is_no_outage() {
 
 #[test]
 fn a_move_after_a_lost_cloud_address_counts_from_the_loss() {
-    let mut site = Site::new(CLOUD);
+    let mut site = WatchingPair::new(CLOUD);
     site.directors[0].local.attachments.clear();
     site.directors[0].times.handle_detached(WEB, site.now);
     site.update(0);
@@ -288,7 +288,7 @@ fn a_move_after_a_lost_cloud_address_counts_from_the_loss() {
 #[test]
 fn a_non_voter_with_a_quorum_forgets_what_it_has_heard() {
     for (voter, has_quorum, kept) in [(1, true, 0), (1, false, 1), (2, true, 1)] {
-        let mut site = Site::new("");
+        let mut site = WatchingPair::new("");
         Arc::make_mut(&mut site.state).voters = vec![[NodeId(voter)].into()];
         site.directors[1].local.has_quorum = has_quorum;
         site.update(1);
@@ -306,7 +306,7 @@ fn a_lease_that_went_on_without_a_member_has_outlived_its_sighting() {
         ("ds2", 1000, 900_000, false),
         ("ds1", 61_000, 900_000, false),
     ] {
-        let mut site = Site::new("");
+        let mut site = WatchingPair::new("");
         let seen =
             Sightings::from([(WEB, Sighting::new(site.epoch(), site.now, Precision::About))]);
         let lost = EventKind::MemberLost { node: member.to_owned(), stopped: false };
@@ -325,7 +325,7 @@ fn a_lease_that_went_on_without_a_member_has_outlived_its_sighting() {
 #[test]
 fn a_poll_visits_the_groups_only_around_an_outage() {
     for fault in ["closed", "released", "silent"] {
-        let (mut site, nth) = (Site::new(""), usize::from(fault != "closed"));
+        let (mut site, nth) = (WatchingPair::new(""), usize::from(fault != "closed"));
         assert_eq!([site.poll(nth), site.poll(nth)], [true, false], "{fault}");
         let lease = [(WEB, site.epoch())];
         match fault {

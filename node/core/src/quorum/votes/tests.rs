@@ -12,12 +12,12 @@ fn nodes(ids: &[u64]) -> BTreeSet<NodeId> {
     ids.iter().copied().map(NodeId).collect()
 }
 
-struct Site {
+struct VotingMembers {
     state: State,
     down: BTreeSet<NodeId>,
 }
 
-impl Site {
+impl VotingMembers {
     fn of(count: u64) -> Self {
         let members = crate::fixtures::directors(count, FORMAT);
         let voters = vec![nodes(&[1])];
@@ -100,7 +100,7 @@ impl Site {
 
 #[test]
 fn the_vote_of_a_pair_follows_the_holder() {
-    let mut site = Site::of(2);
+    let mut site = VotingMembers::of(2);
     assert_eq!(site.voters(), &nodes(&[1]));
     assert_eq!(replicas(&site.state, &site.down, NodeId(1)), nodes(&[2]));
     site.hold(2);
@@ -112,7 +112,7 @@ fn the_vote_of_a_pair_follows_the_holder() {
 
 #[test]
 fn votes_move_only_if_a_stop_would_cost_the_quorum() {
-    let mut site = Site::of(3);
+    let mut site = VotingMembers::of(3);
     site.stop(&[3]);
     assert_eq!(site.voters(), &nodes(&[1, 2, 3]));
     site.stop(&[1]);
@@ -125,7 +125,7 @@ fn votes_move_only_if_a_stop_would_cost_the_quorum() {
 
 #[test]
 fn two_directors_share_a_vote_until_a_third_member_has_started() {
-    let mut site = Site::of(3);
+    let mut site = VotingMembers::of(3);
     site.stop(&[3]);
     assert!(!share_a_vote(&site.state), "all three still vote");
     site.state.stopped.clear();
@@ -137,7 +137,7 @@ fn two_directors_share_a_vote_until_a_third_member_has_started() {
 
 #[test]
 fn a_demoted_member_and_a_witness_never_get_the_only_vote() {
-    let mut site = Site::of(3);
+    let mut site = VotingMembers::of(3);
     site.state.members.entry(NodeId(2)).and_modify(|member| member.votes = false);
     site.state.members.entry(NodeId(3)).and_modify(|member| member.role = Role::Witness);
     site.hold(2);
@@ -147,7 +147,7 @@ fn a_demoted_member_and_a_witness_never_get_the_only_vote() {
 
 #[test]
 fn a_fixed_quorum_has_the_chosen_voters() {
-    let mut site = Site::of(2);
+    let mut site = VotingMembers::of(2);
     site.state.dynamic_quorum = false;
     site.settle();
     assert_eq!(site.voters(), &nodes(&[1, 2]));
@@ -158,7 +158,7 @@ fn a_fixed_quorum_has_the_chosen_voters() {
 fn clean_stops_never_cost_the_quorum_while_a_director_stays() {
     for seed in 0..200 {
         let (mut random, count) = (Random::new(seed), 2 + seed % 6);
-        let mut site = Site::of(count);
+        let mut site = VotingMembers::of(count);
         for _ in 0..60 {
             let [first, second] = [(); 2].map(|()| 1 + random.word() % count);
             let others = &site.up() - &nodes(&[first, second]);
@@ -184,7 +184,7 @@ fn clean_stops_never_cost_the_quorum_while_a_director_stays() {
 #[test]
 fn a_pair_is_told_of_its_risk_unless_it_is_armed() {
     assert_eq!(risk(&armed_pair(), true), None);
-    let text = |has_arbiter| risk(&Site::of(2).state, has_arbiter).unwrap().text();
+    let text = |has_arbiter| risk(&VotingMembers::of(2).state, has_arbiter).unwrap().text();
     assert!(text(false).contains("its cable (ds1 has the only vote); add a witness or an arbiter"));
     assert!(text(true).starts_with("the pair is not armed"));
 }

@@ -24,7 +24,7 @@ use tokio::task::JoinHandle;
 
 pub(crate) use holder_probe::HolderProbe;
 use routes::Answer;
-pub(crate) use routes::Site;
+pub(crate) use routes::Routes;
 
 /// The maximum number of concurrent connections. At the limit, the oldest connection is closed, so
 /// that hung clients cannot block health probes.
@@ -44,7 +44,7 @@ const ACCEPT_AGAIN: Duration = Duration::from_millis(100);
 
 /// Serves HTTP as long as the daemon runs. An HTTP error never stops the daemon, because the daemon
 /// holds the VIPs.
-pub(crate) async fn run(address: SocketAddr, site: Arc<Site>) {
+pub(crate) async fn run(address: SocketAddr, routes: Arc<Routes>) {
     let warn = |error| {
         tracing::warn!(
             "no metrics or status page until {address} can be bound ({error}); use --http to \
@@ -53,7 +53,8 @@ pub(crate) async fn run(address: SocketAddr, site: Arc<Site>) {
     };
     let listener = bind(address, warn).await;
     tracing::info!("metrics and the status page are at http://{address}/");
-    accept(listener, move |request| site.clone().answer(request, address.ip().is_loopback())).await;
+    accept(listener, move |request| routes.clone().answer(request, address.ip().is_loopback()))
+        .await;
 }
 
 async fn accept<F>(

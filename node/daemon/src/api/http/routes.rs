@@ -27,7 +27,7 @@ const JSON: &str = "application/json";
 
 pub(super) type Answer = Response<Full<Bytes>>;
 
-pub(crate) struct Site {
+pub(crate) struct Routes {
     sources: metrics::Sources,
     holder: HolderProbe,
     stopping: watch::Receiver<bool>,
@@ -36,7 +36,7 @@ pub(crate) struct Site {
     events: Cache,
 }
 
-impl Site {
+impl Routes {
     pub(crate) fn new(
         sources: metrics::Sources,
         holder: HolderProbe,
@@ -63,7 +63,7 @@ impl Site {
                 "use localhost or an IP address in the URL, not a host name",
             );
         }
-        let site = self.clone();
+        let routes = self.clone();
         let (kind, body) = match request.uri().path() {
             "/" => ("text/html; charset=utf-8", Some(Bytes::from_static(PAGE.as_bytes()))),
             "/healthz" => return line(StatusCode::OK, "ok"),
@@ -71,21 +71,21 @@ impl Site {
             path if path.starts_with(holder_probe::PATH) => return self.holder.answer(path),
             "/metrics" => {
                 let scrape = async move {
-                    let preview = site.sources.view.fetch_failover_preview().await;
-                    run_blocking(move || Some(site.sources.scrape(preview.as_ref()))).await
+                    let preview = routes.sources.view.fetch_failover_preview().await;
+                    run_blocking(move || Some(routes.sources.scrape(preview.as_ref()))).await
                 };
                 (metrics::CONTENT_TYPE, self.metrics.get(scrape).await)
             }
             "/status.json" => {
                 let status = async move {
-                    let outlook = site.sources.view.fetch_failover_preview().await;
-                    let last = site.sources.view.last_results().await;
-                    run_blocking(move || site.sources.view.status(outlook.as_ref(), &last).ok())
+                    let outlook = routes.sources.view.fetch_failover_preview().await;
+                    let last = routes.sources.view.last_results().await;
+                    run_blocking(move || routes.sources.view.status(outlook.as_ref(), &last).ok())
                         .await
                 };
                 (JSON, self.status.get(status).await)
             }
-            "/events.json" => (JSON, self.events.get(run_blocking(move || site.events())).await),
+            "/events.json" => (JSON, self.events.get(run_blocking(move || routes.events())).await),
             _ => {
                 return line(
                     StatusCode::NOT_FOUND,

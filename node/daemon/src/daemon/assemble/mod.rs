@@ -335,12 +335,12 @@ impl Daemon {
             tracked: self.channels.tracked.reader(),
             keepalived_names: http.keepalived_names,
         };
-        let site = http::Site::new(sources, self.holder_probe(), control.watching.stopping);
+        let routes = http::Routes::new(sources, self.holder_probe(), control.watching.stopping);
         thread::spawn("http", async move || {
             // HTTP is unauthenticated, so its clients must not take CPU time from heartbeats.
             priority::lower_thread();
             tokio::select! {
-                () = http::run(http.address, site) => {}
+                () = http::run(http.address, routes) => {}
                 _ = stopped.wait_for(|stop| *stop) => {}
             }
         })

@@ -15,7 +15,7 @@ const HOUR: u64 = 3600;
 
 /// A site whose first instance has a client check, and prefers ds1, then ds2, then ds3.
 struct Checked {
-    site: Site,
+    site: LeaderWithDirectors,
     probes: BTreeMap<NodeId, ClientProbes>,
     /// The directors on which port 80 is closed. No other port is open anywhere.
     closed: Vec<NodeId>,
@@ -26,7 +26,8 @@ struct Checked {
 
 impl Checked {
     fn start(instances: usize, format: u8, closed: &[NodeId]) -> Self {
-        let (site, probes, closed) = (Site::new(instances), BTreeMap::new(), closed.to_vec());
+        let (site, probes, closed) =
+            (LeaderWithDirectors::new(instances), BTreeMap::new(), closed.to_vec());
         let mut checked = Self { site, probes, closed, can_check: true, unreachable: None };
         checked.announce(format);
         checked.edit("V0", |instance| instance.client_check = Some(ClientCheck::Port(80)));
@@ -70,7 +71,7 @@ impl Checked {
     }
 
     fn verdict(&self) -> HealthVerdict {
-        let Site { state, leader, .. } = &self.site;
+        let LeaderWithDirectors { state, leader, .. } = &self.site;
         let input = PlacementInput::new(state, &leader.reports, |_, _| false);
         let preview = FailoverPreview::of(state, &input.directors(), &input.slots(), DS3);
         ClusterHealth::new(Vec::new(), preview.findings.as_ref(), 1).verdict
@@ -86,7 +87,7 @@ impl Checked {
             if self.holder() != before {
                 moves.push((round / 2, self.holder()));
                 // An election follows, as it does when the leader gets the lease.
-                let Site { leader, now, .. } = &mut self.site;
+                let LeaderWithDirectors { leader, now, .. } = &mut self.site;
                 leader.handle_leadership(leader.term.map(|term| term + 1), *now);
             }
         }
@@ -170,7 +171,7 @@ fn any_director_that_recovers_is_found_despite_restarts() {
         site.closed = ALL.into();
         for seconds in [6, 600] {
             site.run(seconds);
-            let Site { leader, state, now, .. } = &mut site.site;
+            let LeaderWithDirectors { leader, state, now, .. } = &mut site.site;
             *leader = Leader::new(DS3, leader.timing, *now);
             leader.handle_applied(state.clone(), *now);
             leader.handle_leadership(Some(1), *now);

@@ -13,12 +13,12 @@ use std::time::Duration;
 use leasehold_raft_core::state::Command;
 
 use super::*;
-use site::{DS1, DS2, DS3, Director, Site, TICK};
+use site::{DS1, DS2, DS3, Director, LeaderWithDirectors, TICK};
 
 const GROUP: GroupId = GroupId(1);
 const TTL: u32 = 10;
 
-impl Site {
+impl LeaderWithDirectors {
     fn director(&mut self, node: NodeId) -> &mut Director {
         self.directors.get_mut(&node).unwrap()
     }
@@ -51,7 +51,7 @@ impl Site {
 
 #[test]
 fn a_director_whose_log_hangs_misses_one_grant_and_gets_no_second() {
-    let mut site = Site::new(1);
+    let mut site = LeaderWithDirectors::new(1);
     site.director(DS2).delay = Duration::MAX;
     site.kill(DS1);
     assert!(site.outage_in(60 * TTL) <= TTL + 2);
@@ -66,7 +66,7 @@ fn a_director_whose_log_hangs_misses_one_grant_and_gets_no_second() {
 
 #[test]
 fn a_slow_director_gets_grants_less_and_less_often() {
-    let mut site = Site::new(1);
+    let mut site = LeaderWithDirectors::new(1);
     site.impair(DS3);
     site.director(DS2).delay = TICK * TTL * 2;
     site.kill(DS1);
@@ -76,7 +76,7 @@ fn a_slow_director_gets_grants_less_and_less_often() {
 
 #[test]
 fn a_director_that_waits_out_two_revocations_is_not_slow() {
-    let mut site = Site::new(1);
+    let mut site = LeaderWithDirectors::new(1);
     site.commit(Command::RenewWithVoters);
     site.run(TTL);
     site.director(DS1).delay = Duration::MAX;
@@ -85,7 +85,7 @@ fn a_director_that_waits_out_two_revocations_is_not_slow() {
         site.commit(Command::Release { group: GROUP, epoch, next, cause: Cause::Expired });
     }
     site.run(TTL + 3);
-    let lag = |site: &Site| site.leader.reports.get(DS1).unwrap().lag;
+    let lag = |site: &LeaderWithDirectors| site.leader.reports.get(DS1).unwrap().lag;
     assert_eq!(lag(&site), Lag::None);
     let cleared = Liveness { cleared: site.state.applied, ..Liveness::default() };
     site.leader.handle_liveness(cleared, site.now);
@@ -96,12 +96,12 @@ fn a_director_that_waits_out_two_revocations_is_not_slow() {
 
 #[test]
 fn a_slow_director_serves_where_no_other_can() {
-    let mut site = Site::new(1);
+    let mut site = LeaderWithDirectors::new(1);
     site.commit(Command::Drain { node: DS3, drained: true });
     site.run(TTL);
     site.director(DS2).delay = TICK * TTL * 2;
     // With constant writes, ds2 never catches up.
-    let amid_writes = |site: &mut Site| -> u32 {
+    let amid_writes = |site: &mut LeaderWithDirectors| -> u32 {
         let write = |_| {
             site.commit(Command::Unpin { group: GROUP });
             site.outage_in(TTL / 2)
@@ -115,7 +115,7 @@ fn a_slow_director_serves_where_no_other_can() {
 
 #[test]
 fn a_holder_that_is_behind_keeps_its_lease_until_it_is_stuck() {
-    let mut site = Site::new(1);
+    let mut site = LeaderWithDirectors::new(1);
     let before = site.state.leases.clone();
     site.director(DS1).delay = TICK * TTL * 3;
     for _ in 0..20 {
@@ -130,7 +130,7 @@ fn a_holder_that_is_behind_keeps_its_lease_until_it_is_stuck() {
 
 #[test]
 fn a_pin_ends_when_its_director_fails_to_serve() {
-    let mut site = Site::new(1);
+    let mut site = LeaderWithDirectors::new(1);
     site.commit(Command::Pin { group: GROUP, node: DS2 });
     site.run(TTL);
     assert_eq!(site.server(), Some(DS2));
@@ -140,7 +140,7 @@ fn a_pin_ends_when_its_director_fails_to_serve() {
 
 #[test]
 fn a_pin_to_an_impaired_director_holds_until_it_is_undone() {
-    let mut site = Site::new(1);
+    let mut site = LeaderWithDirectors::new(1);
     site.impair(DS2);
     site.commit(Command::Pin { group: GROUP, node: DS2 });
     site.run(5 * TTL);
@@ -152,12 +152,13 @@ fn a_pin_to_an_impaired_director_holds_until_it_is_undone() {
 
 #[test]
 fn the_leadership_goes_to_neither_end_of_a_broken_link() {
-    let mut site = Site::new(1);
+    let mut site = LeaderWithDirectors::new(1);
     site.director(DS1).report.silent_peers = [DS2].into();
     site.commit(Command::Pin { group: GROUP, node: DS3 });
     site.run(10 * TTL);
-    let connected =
-        |site: &Site| [DS1, DS2].map(|node| site.leader.standings().members[&node].is_connected);
+    let connected = |site: &LeaderWithDirectors| {
+        [DS1, DS2].map(|node| site.leader.standings().members[&node].is_connected)
+    };
     assert_eq!(connected(&site), [false, false]);
     site.director(DS1).report.silent_peers.clear();
     site.director(DS1).report.avoids_leading = true;
@@ -170,7 +171,7 @@ fn the_leadership_goes_to_neither_end_of_a_broken_link() {
 
 #[test]
 fn a_leader_that_stalled_expires_no_lease() {
-    let mut site = Site::new(1);
+    let mut site = LeaderWithDirectors::new(1);
     let before = site.state.leases.clone();
     site.now = site.now.after(TICK * TTL * 5);
     // The renewals of the other directors arrive before the holder's.
@@ -183,7 +184,7 @@ fn a_leader_that_stalled_expires_no_lease() {
 
 #[test]
 fn a_thousand_leases_move_in_two_entries() {
-    let mut site = Site::new(3000);
+    let mut site = LeaderWithDirectors::new(3000);
     let before = site.state.applied;
     site.kill(DS1);
     site.run(2);
@@ -196,7 +197,7 @@ fn a_thousand_leases_move_in_two_entries() {
 
 #[test]
 fn a_move_during_a_handover_to_another_director_is_not_lost() {
-    let mut site = Site::new(1);
+    let mut site = LeaderWithDirectors::new(1);
     site.commit(Command::Pin { group: GROUP, node: DS2 });
     site.settle();
     site.commit(Command::Pin { group: GROUP, node: DS3 });
@@ -209,7 +210,7 @@ fn a_holder_that_serves_hands_nothing_to_a_director_that_is_behind() {
     for command in
         [Command::Pin { group: GROUP, node: DS2 }, Command::Drain { node: DS1, drained: true }]
     {
-        let mut site = Site::new(1);
+        let mut site = LeaderWithDirectors::new(1);
         site.director(DS2).delay = Duration::MAX;
         site.commit(Command::Drain { node: DS3, drained: true });
         site.run(2 * TTL);
@@ -220,7 +221,7 @@ fn a_holder_that_serves_hands_nothing_to_a_director_that_is_behind() {
 
 #[test]
 fn directors_that_back_off_learn_from_the_log_that_the_holder_is_gone() {
-    let mut site = Site::new(1);
+    let mut site = LeaderWithDirectors::new(1);
     for node in [DS2, DS3] {
         site.director(node).report.conditions.add(
             "V0",
@@ -238,7 +239,7 @@ fn directors_that_back_off_learn_from_the_log_that_the_holder_is_gone() {
 
 #[test]
 fn a_report_that_was_overtaken_is_ignored() {
-    let mut site = Site::new(1);
+    let mut site = LeaderWithDirectors::new(1);
     site.impair(DS1);
     let (sent, programmed) = (site.now.before(TICK), site.state.applied);
     let content = Box::new(site.director(DS2).report.clone());

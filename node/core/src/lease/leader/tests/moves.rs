@@ -3,19 +3,19 @@
 use super::*;
 use crate::placement::{FailoverPreview, Pin, PinOutcome};
 
-fn pin(site: &mut Site, node: NodeId) -> Pin {
+fn pin(site: &mut LeaderWithDirectors, node: NodeId) -> Pin {
     site.commit(Command::Pin { group: GROUP, node });
     Pin { group: GROUP, node, index: site.state.applied }
 }
 
-fn is_moving(site: &Site) -> bool {
+fn is_moving(site: &LeaderWithDirectors) -> bool {
     let input = PlacementInput::new(&site.state, &site.leader.reports, |_, _| false);
     FailoverPreview::of(&site.state, &input.directors(), &input.slots(), DS3).moving
 }
 
 #[test]
 fn a_grant_that_was_decided_earlier_overtakes_a_pin() {
-    let mut site = Site::new(1);
+    let mut site = LeaderWithDirectors::new(1);
     let replaces = site.state.leases[&GROUP].epoch;
     let first = pin(&mut site, DS2);
     assert_eq!(first.outcome(&site.state), None);
@@ -28,7 +28,7 @@ fn a_grant_that_was_decided_earlier_overtakes_a_pin() {
 
 #[test]
 fn a_group_that_is_leaving_the_pinned_director_has_not_arrived() {
-    let mut site = Site::new(1);
+    let mut site = LeaderWithDirectors::new(1);
     let epoch = site.state.leases[&GROUP].epoch;
     site.commit(Command::Handover { group: GROUP, epoch, to: DS2, cause: Cause::Preempted });
     assert_eq!(pin(&mut site, DS1).outcome(&site.state), None);
@@ -41,7 +41,7 @@ fn another_command_cancels_a_pending_move() {
         Command::Pin { group: GROUP, node: DS3 },
         Command::Drain { node: DS2, drained: true },
     ] {
-        let mut site = Site::new(1);
+        let mut site = LeaderWithDirectors::new(1);
         let pending = pin(&mut site, DS2);
         site.commit(command);
         assert_eq!(pending.outcome(&site.state), Some(PinOutcome::Cancelled));
@@ -50,7 +50,7 @@ fn another_command_cancels_a_pending_move() {
 
 #[test]
 fn the_preview_shows_a_move_from_its_reason_to_its_end() {
-    let mut site = Site::new(1);
+    let mut site = LeaderWithDirectors::new(1);
     for drained in [true, false] {
         site.commit(Command::Drain { node: DS1, drained });
         assert!(is_moving(&site), "before the leader has decided");

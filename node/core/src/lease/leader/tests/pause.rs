@@ -4,7 +4,7 @@ use leasehold_raft_core::state::{LINEAGE, PauseChange};
 
 use super::*;
 
-impl Site {
+impl LeaderWithDirectors {
     fn pause(&mut self, ticks: u64) {
         let (duration_ms, (author, message)) = (ticks * 100, Default::default());
         let command = Command::Pause(PauseChange::Begin { duration_ms, author, message });
@@ -25,7 +25,7 @@ impl Site {
 
 #[test]
 fn a_new_leader_counts_the_time_in_which_it_followed() {
-    let mut site = Site::new(1);
+    let mut site = LeaderWithDirectors::new(1);
     site.leader.handle_leadership(None, site.now);
     site.pause(200);
     site.run(120);
@@ -35,7 +35,7 @@ fn a_new_leader_counts_the_time_in_which_it_followed() {
 
 #[test]
 fn a_restarted_leader_goes_on_from_the_last_countdown() {
-    let mut site = Site::new(1);
+    let mut site = LeaderWithDirectors::new(1);
     site.pause(200);
     site.run(120);
     site.leader = Leader::new(DS3, site.leader.timing, site.now);
@@ -46,7 +46,7 @@ fn a_restarted_leader_goes_on_from_the_last_countdown() {
 
 #[test]
 fn a_countdown_neither_ends_a_later_pause_nor_extends_its_own() {
-    let mut site = Site::new(1);
+    let mut site = LeaderWithDirectors::new(1);
     site.pause(10);
     site.pause(30);
     let (second, pause) = (site.state.applied, site.state.pause.clone());

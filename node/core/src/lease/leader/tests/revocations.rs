@@ -8,7 +8,7 @@ const GROUPS: usize = 9;
 
 /// A site whose voters clear each revocation after one ttl. Its directors wait for that.
 struct WaitingSite {
-    site: Site,
+    site: LeaderWithDirectors,
     /// The applied index at each tick of the last ttl.
     applied: VecDeque<u64>,
     stuck: Option<NodeId>,
@@ -16,7 +16,7 @@ struct WaitingSite {
 
 impl WaitingSite {
     fn new(stuck: Option<NodeId>) -> Self {
-        let mut site = Site::new(GROUPS);
+        let mut site = LeaderWithDirectors::new(GROUPS);
         site.commit(Command::RenewWithVoters);
         site.run(TTL);
         Self { applied: (0..TTL).map(|_| site.state.applied).collect(), site, stuck }
@@ -66,7 +66,7 @@ fn a_stuck_director_loses_its_grants_however_far_apart_they_are() {
         let mut waiting = WaitingSite::new(Some(DS1));
         waiting.revoke_each(DS1, ticks);
         waiting.run((GRACE_TTLS + 3) * TTL);
-        let Site { state, leader, .. } = &waiting.site;
+        let LeaderWithDirectors { state, leader, .. } = &waiting.site;
         let held = state.held_by(DS2).len() + state.held_by(DS3).len();
         assert_eq!((held, leader.has_uncleared_revocation()), (GROUPS, false), "{ticks} ticks");
     }

@@ -9,8 +9,8 @@ const ALL: [NodeId; 3] = [DS1, DS2, DS3];
 
 /// A site in which instance V0 is shared. On the directors in `routed`, V0's interface has no
 /// neighbours.
-fn sharing(routed: &[NodeId]) -> Site {
-    let mut site = Site::new(1);
+fn sharing(routed: &[NodeId]) -> LeaderWithDirectors {
+    let mut site = LeaderWithDirectors::new(1);
     for node in routed {
         site.director(*node).report.without_neighbours.insert("eth0".to_owned());
     }
@@ -21,7 +21,7 @@ fn sharing(routed: &[NodeId]) -> Site {
     site
 }
 
-impl Site {
+impl LeaderWithDirectors {
     /// Runs until placement is stable, and returns the directors with a confirmed lease. Asserts
     /// that the log names the same holders and gets no further entries.
     fn servers(&mut self) -> Vec<NodeId> {

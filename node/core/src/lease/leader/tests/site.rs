@@ -29,7 +29,7 @@ pub(crate) struct Director {
 }
 
 #[derive(Clone)]
-pub(crate) struct Site {
+pub(crate) struct LeaderWithDirectors {
     pub(crate) leader: Leader,
     pub(crate) state: Arc<State>,
     /// The directors that are running.
@@ -37,7 +37,7 @@ pub(crate) struct Site {
     pub(crate) now: BootNanos,
 }
 
-impl Site {
+impl LeaderWithDirectors {
     /// ds3 leads. The first instance prefers ds1, then ds2, then ds3. The order rotates for each
     /// further instance.
     pub(crate) fn new(instances: usize) -> Self {

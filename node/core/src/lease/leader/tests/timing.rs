@@ -5,7 +5,7 @@ use leasehold_raft_core::state::TimingSource;
 
 use super::*;
 
-impl Site {
+impl LeaderWithDirectors {
     fn retime(&mut self, to: Profile) {
         let [from, to] = [Profile::Relaxed, to].map(|profile| Box::new(Timing::profile(profile)));
         self.commit(Command::Retime { from, to, choice: TimingSource::Manual });
@@ -18,7 +18,7 @@ impl Site {
 
 #[test]
 fn the_longer_ttl_applies_until_one_ttl_after_the_holder_adopts_the_shorter() {
-    let mut site = Site::new(1);
+    let mut site = LeaderWithDirectors::new(1);
     site.director(DS1).delay = TICK * 2 * TTL;
     site.retime(Profile::Default);
     site.run(3 * TTL);
@@ -30,7 +30,7 @@ fn the_longer_ttl_applies_until_one_ttl_after_the_holder_adopts_the_shorter() {
 
 #[test]
 fn a_holder_that_is_lost_during_a_change_keeps_its_lease_for_the_longer_ttl() {
-    let mut site = Site::new(1);
+    let mut site = LeaderWithDirectors::new(1);
     site.directors.remove(&DS1);
     site.retime(Profile::Default);
     site.run(TTL);
@@ -41,7 +41,7 @@ fn a_holder_that_is_lost_during_a_change_keeps_its_lease_for_the_longer_ttl() {
 
 #[test]
 fn a_new_leader_ends_no_lease_before_it_has_applied_a_longer_ttl_in_its_log() {
-    let mut site = Site::new(1);
+    let mut site = LeaderWithDirectors::new(1);
     site.directors.remove(&DS1);
     site.leader.handle_inherited(site.state.applied + 1);
     site.leader.handle_leadership(Some(2), site.now);
@@ -55,7 +55,7 @@ fn a_new_leader_ends_no_lease_before_it_has_applied_a_longer_ttl_in_its_log() {
 
 #[test]
 fn a_renewal_without_leases_reuses_a_recent_quorum_round() {
-    let Site { mut leader, now, state, .. } = Site::new(1);
+    let LeaderWithDirectors { mut leader, now, state, .. } = LeaderWithDirectors::new(1);
     let mut needs_round = |now| {
         let renewal = ReportMessage {
             sent: now,
