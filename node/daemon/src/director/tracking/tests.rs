@@ -52,10 +52,8 @@ impl World {
         let mut config = Config::default();
         config.instances.insert("VI_1".to_owned(), Instance::new(51, "eth0"));
         // The default user serves wherever the tests may change their user.
-        let user = script_user();
-        if user.uid == nix::unistd::geteuid() {
-            config.global.alerts.script_user = Some(user.name);
-        }
+        let user = Some(script_user()).filter(|user| user.uid == nix::unistd::geteuid());
+        config.global.alerts.script_user = user.map(|user| user.name);
         Self { folder, config, state, report, orders, numbers, thread }
     }
 
