@@ -96,6 +96,15 @@ pub(crate) fn alive(pid: i32) -> Option<ProcessState> {
     Some(ProcessState { pid, state })
 }
 
+/// Whether every thread of the process has exited, so that its files are closed. A process is shown as
+/// a zombie as soon as its first thread has exited.
+pub(crate) fn has_ended(pid: i32) -> bool {
+    let Some(fields) = pid.try_into().ok().and_then(stat_fields) else { return true };
+    let field = |nth| fields.split_ascii_whitespace().nth(nth);
+    let (state, threads) = (field(0), field(17));
+    state == Some("Z") && threads == Some("1")
+}
+
 fn start_time(pid: u32) -> Option<u64> {
     stat_fields(pid)?.split_ascii_whitespace().nth(19)?.parse().ok()
 }

@@ -17,7 +17,7 @@ use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 
 use crate::capture::Capture;
-use crate::owner::{COOKIE, Owner, ProcessState, alive, marked, next_number};
+use crate::owner::{COOKIE, Owner, ProcessState, alive, has_ended, marked, next_number};
 use crate::wait::scaled_timeout;
 use crate::{Host, LabError, Result, until};
 
@@ -225,14 +225,18 @@ impl Process {
         pids
     }
 
-    /// Kills the program and its descendants, and returns when none is left.
+    /// Kills the program and its descendants, and returns when they have released their locks and ports.
     pub fn kill_tree(&self) -> Result<()> {
         // A process briefly has no cookie during exec, so wait for two scans that find nothing.
         let mut unseen = 0;
+        // An exiting process loses its cookie before it closes its files, so follow it by its pid.
+        let mut exiting = Vec::new();
         until(&format!("all processes of {} to exit", self.label), END_LIMIT, || {
-            let gone = self.signal_tree(Signal::SIGKILL).is_empty();
-            unseen = if gone { unseen + 1 } else { 0 };
-            (unseen == 2).then_some(())
+            let killed = self.signal_tree(Signal::SIGKILL);
+            unseen = if killed.is_empty() { unseen + 1 } else { 0 };
+            exiting.extend(killed);
+            exiting.retain(|pid| !has_ended(*pid));
+            (unseen >= 2 && exiting.is_empty()).then_some(())
         })?;
         self.wait(END_LIMIT).map(drop)
     }

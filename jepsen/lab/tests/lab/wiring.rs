@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use leasehold_lab::{End, Host, Lan, PinDir, Program, Result, Traffic, sweep, until};
+use leasehold_lab::{End, Host, Lan, PinDir, Program, Result, Scratch, Traffic, sweep, until};
 use nix::sys::signal::Signal;
 
 const LIMIT: Duration = Duration::from_secs(10);
@@ -127,6 +127,29 @@ fn a_tree_is_killed_although_its_root_is_dead() -> Result<()> {
     until("only the child to remain", LIMIT, || (process.tree().len() == 1).then_some(()))?;
     process.kill_tree()?;
     assert_eq!(process.tree(), Vec::<i32>::new());
+    Ok(())
+}
+
+#[test]
+fn a_killed_tree_has_released_the_lock_of_a_child_that_exits_slowly() -> Result<()> {
+    let (host, folder) = (Host::new("slow")?, Scratch::new()?);
+    let path = folder.join("lock");
+    // The kernel takes milliseconds to close each packet socket, whichever end it begins at.
+    let script = "
+import fcntl, os, socket, sys, threading, time
+if os.fork() == 0:
+    sockets = lambda: [socket.socket(socket.AF_PACKET, socket.SOCK_RAW) for _ in range(20)]
+    before, lock, after = sockets(), open(sys.argv[1], 'w'), sockets()
+    fcntl.flock(lock, fcntl.LOCK_EX)
+    threading.Thread(target=time.sleep, args=[1000]).start()
+    print('ready', flush=True)
+time.sleep(1000)";
+    let process = Program::new("locker", "python3").args(["-c", script]).arg(&path).start(&host)?;
+    process.wait_for_line("ready", LIMIT)?;
+    let lock = std::fs::File::open(&path).unwrap();
+    assert!(lock.try_lock().is_err());
+    process.kill_tree()?;
+    lock.try_lock().expect("the child has ended");
     Ok(())
 }
 
