@@ -91,11 +91,14 @@ fn the_restored_voter_of_a_pair_gets_the_later_changes_from_the_standby() -> Res
     })?)?;
     site.change(3000)?;
     site.wait_for_change(1, 3000)?;
+    // The standby leads only for a change that its disk shows to be committed. It stores the commit
+    // index after a delay, or with the next change, whose acknowledgement waits for that write.
+    site.change(4000)?;
     site.kill(&[0, 1])?;
     site.cluster.run(1)?;
     site.restore(0)?;
     site.cluster.daemon(1)?.wait_for_line("this node has the newest log", SOON)?;
-    site.wait_for_change(0, 3000)?;
+    site.wait_for_change(0, 4000)?;
     site.wait_for_vip()?;
     site.cluster.wait_for("the voter to lead", |this| this.leader().filter(|at| *at == 0)).map(drop)
 }
