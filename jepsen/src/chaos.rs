@@ -38,6 +38,9 @@ pub(super) struct Chaos {
     /// Inject only these kinds of fault, comma-separated
     #[arg(long, value_enum, value_delimiter = ',')]
     nemesis: Vec<Kind>,
+    /// Inject one fault of this kind on its own, before the schedule and its time begin
+    #[arg(long, value_enum, value_name = "KIND", conflicts_with = "keepalived")]
+    first: Option<Kind>,
     /// Test a keepalived pair instead of Leasehold
     #[arg(long, value_enum, conflicts_with_all = ["directors", "witness", "profile"])]
     keepalived: Option<Peer>,
@@ -75,6 +78,7 @@ pub(super) fn run(args: Chaos) -> Result<OverallVerdict, LabError> {
         arbiter: args.arbiter,
         profile: args.profile,
         kinds,
+        first: args.first,
         rounds: args.rounds.map(usize::from),
         ballast: args.ballast,
         disk: args.disk,

@@ -1,5 +1,7 @@
 //! Tracks the active faults, and heals each when its time is up.
 
+use std::collections::BTreeMap;
+
 use leasehold_lab::{LabError, nanos, now_ns};
 
 use super::{InjectionResult, Injector, Kind, Planned, World};
@@ -26,6 +28,8 @@ pub struct Active {
     /// The worst wake-up delay of a normal-priority thread, in ns. The test machine itself delayed
     /// clients and daemons by up to this much.
     pub late_ns: u64,
+    /// By the name of a kind, the worst such delay while a fault of that kind was active.
+    pub late_during_ns: BTreeMap<String, u64>,
 }
 
 #[derive(Debug)]
@@ -83,6 +87,15 @@ impl Active {
             }
         }
         Ok(())
+    }
+
+    /// Records that the test machine has woken a thread this late.
+    pub fn record_delay(&mut self, late_ns: u64) {
+        self.late_ns = self.late_ns.max(late_ns);
+        for active in &self.faults {
+            let worst_ns = self.late_during_ns.entry(active.fault.kind.clone()).or_default();
+            *worst_ns = late_ns.max(*worst_ns);
+        }
     }
 
     #[must_use]

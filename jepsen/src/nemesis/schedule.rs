@@ -80,6 +80,11 @@ impl Generator {
         Step { quiet, faults }
     }
 
+    /// A step that has only a fault of this kind.
+    pub fn step_of(&mut self, kind: Kind) -> Step {
+        Step { quiet: self.site.ttl, faults: vec![self.plan(0, kind)] }
+    }
+
     fn plan(&mut self, nth: u32, kind: Kind) -> Planned {
         let after = match nth {
             0 => Duration::ZERO,

@@ -18,8 +18,8 @@ use std::time::Duration;
 use leasehold_lab::peers::arbiter::Store;
 use leasehold_lab::{LabError, nanos, now_ns};
 
-use crate::history::Recorder;
-use crate::nemesis::{Active, Generator, Kind, Planned, World};
+use crate::history::{Outcome, Recorder};
+use crate::nemesis::{Active, Generator, Kind, Planned, Step, World};
 
 pub use comparison::Row;
 pub use pair::{KEEPALIVED_KINDS, Peer, run_pair};
@@ -34,6 +34,9 @@ const HISTORY_MAX: usize = 4_000_000;
 /// How often the run checks for faults to inject or heal.
 const POLL_EVERY: Duration = Duration::from_millis(5);
 
+/// How often the first fault is drawn while it is skipped, as it is if a new cluster's leader changes.
+const FIRST_FAULT_DRAWS: usize = 3;
+
 /// The settings of a run.
 #[derive(Clone, Debug)]
 pub struct Settings {
@@ -46,6 +49,8 @@ pub struct Settings {
     pub arbiter: Option<Store>,
     pub profile: Profile,
     pub kinds: Vec<Kind>,
+    /// A fault that is injected on its own, before the schedule and its `seconds` begin.
+    pub first: Option<Kind>,
     /// Ends the run early, once every kind has begun a step this often.
     pub rounds: Option<usize>,
     pub disk: DiskKind,
@@ -80,6 +85,9 @@ impl Settings {
         }
         if let Some(store) = self.arbiter {
             words += &format!(" --arbiter {}", store.name());
+        }
+        if let Some(kind) = self.first {
+            words += &format!(" --first {}", kind.name());
         }
         if let Some(rounds) = self.rounds {
             words += &format!(" --rounds {rounds}");
@@ -117,7 +125,8 @@ pub fn run(
     testbed.open(settings, &mut world)?;
     progress(&format!("the cluster is up; injecting faults for {} s", settings.seconds));
     let mut active = Active::default();
-    let mut unhealed = inject_faults(settings, &mut world, &mut active, stop, &mut progress);
+    let mut unhealed = inject_first(settings, &mut world, &mut active, stop, &mut progress);
+    unhealed.extend(inject_faults(settings, &mut world, &mut active, stop, &mut progress));
     // Heal every remaining fault, even after an error.
     unhealed.extend(active.heal_all(&mut world));
     progress("all faults are healed; waiting for the cluster to recover");
@@ -142,38 +151,75 @@ fn inject_faults(
         if nth % 2 == 0 {
             failed.extend(world.wait_until_armed().err());
         }
-        let step = generator.step();
-        pass(step.quiet, &over);
-        let begun_ns = now_ns();
-        let mut planned: Vec<Planned> = step.faults;
-        planned.sort_by_key(|fault| std::cmp::Reverse(fault.after));
-        while !(over() || planned.is_empty() && active.is_empty()) {
-            while planned.last().is_some_and(|next| begun_ns + nanos(next.after) <= now_ns()) {
-                let Some(next) = planned.pop() else { break };
-                if let Err(full) = active.inject(next, world) {
-                    failed.push(full);
-                    return failed;
-                }
-                if let Some(record) = active.records.last() {
-                    progress(&report::line(record));
-                }
-            }
-            // Continue after a failed heal. The recovery at the end tries again, and its result is
-            // checked.
-            failed.extend(active.poll(world).err());
-            let asleep_ns = now_ns();
-            std::thread::sleep(POLL_EVERY);
-            let late_ns = (now_ns() - asleep_ns).saturating_sub(nanos(POLL_EVERY));
-            active.late_ns = active.late_ns.max(late_ns);
-        }
-        if planned.is_empty() && active.is_empty() {
-            // Also restart daemons that exited as a side effect of a fault.
-            failed.extend(
-                (0..world.site.members).filter_map(|member| world.restart_if_down(member).err()),
-            );
+        if let Err(full) = take_step(generator.step(), world, active, &over, progress, &mut failed)
+        {
+            failed.push(full);
+            break;
         }
     }
     failed
+}
+
+/// Injects and heals [`Settings::first`]. It has its own generator, so the schedule is the same with
+/// and without it. Returns the errors.
+fn inject_first(
+    settings: &Settings,
+    world: &mut World,
+    active: &mut Active,
+    stop: &AtomicBool,
+    progress: &mut impl FnMut(&str),
+) -> Vec<LabError> {
+    let Some(kind) = settings.first else { return Vec::new() };
+    let mut generator = Generator::new(settings.seed, &[kind], world.site);
+    let over = || stop.load(Ordering::Relaxed);
+    let mut failed = Vec::new();
+    for _ in 0..FIRST_FAULT_DRAWS {
+        let taken = take_step(generator.step_of(kind), world, active, &over, progress, &mut failed);
+        failed.extend(taken.err());
+        let outcome = active.records.last().map(|record| &record.outcome);
+        if !matches!(outcome, Some(Outcome::Skipped { .. })) {
+            break;
+        }
+    }
+    failed
+}
+
+/// Injects and heals the faults of one step. Fails if the history is full, and adds other errors to
+/// `failed`.
+fn take_step(
+    step: Step,
+    world: &mut World,
+    active: &mut Active,
+    over: &impl Fn() -> bool,
+    progress: &mut impl FnMut(&str),
+    failed: &mut Vec<LabError>,
+) -> Result<(), LabError> {
+    pass(step.quiet, over);
+    let begun_ns = now_ns();
+    let mut planned: Vec<Planned> = step.faults;
+    planned.sort_by_key(|fault| std::cmp::Reverse(fault.after));
+    while !(over() || planned.is_empty() && active.is_empty()) {
+        while planned.last().is_some_and(|next| begun_ns + nanos(next.after) <= now_ns()) {
+            let Some(next) = planned.pop() else { break };
+            active.inject(next, world)?;
+            if let Some(record) = active.records.last() {
+                progress(&report::line(record));
+            }
+        }
+        // Continue after a failed heal. The recovery at the end tries again, and its result is
+        // checked.
+        failed.extend(active.poll(world).err());
+        let asleep_ns = now_ns();
+        std::thread::sleep(POLL_EVERY);
+        active.record_delay((now_ns() - asleep_ns).saturating_sub(nanos(POLL_EVERY)));
+    }
+    if planned.is_empty() && active.is_empty() {
+        // Also restart daemons that exited as a side effect of a fault.
+        failed.extend(
+            (0..world.site.members).filter_map(|member| world.restart_if_down(member).err()),
+        );
+    }
+    Ok(())
 }
 
 fn pass(span: Duration, over: &impl Fn() -> bool) {

@@ -272,11 +272,15 @@ impl Testbed {
             }
         }
         self.setup.refused = self.recorder.refused();
+        // A late test machine may itself have caused outages. Remove the outage limits that its
+        // delays could break, but still check safety.
+        let Limits { after_heal_ns, after_fault_ns } = &mut self.setup.limits;
         if active.late_ns > LATE_NS {
-            // The test machine itself may have caused outages. Remove the outage limits, but still
-            // check safety.
-            self.setup.limits = Limits::default();
+            *after_heal_ns = None;
         }
+        after_fault_ns.retain(|kind, _| {
+            active.late_during_ns.get(kind).is_none_or(|late_ns| *late_ns <= LATE_NS)
+        });
         end::judge(settings, &self, &active, seen, rest, last)
     }
 

@@ -1,4 +1,7 @@
-//! Short chaos runs with a fixed seed, on real processes, disks and packets. Needs root.
+//! Short chaos runs on real processes, disks and packets. Needs root.
+//!
+//! The seed is fixed, but `LEASEHOLD_SEED` is added to it. So a test must pass with any seed, or name
+//! its own.
 
 use std::sync::atomic::AtomicBool;
 
@@ -29,18 +32,19 @@ fn half_a_minute_of_chaos_violates_no_guarantee() {
         Kind::Reboot,
     ];
     let report = assert_passes(&Settings { seconds: 30, ballast: 40, ..settings(3, &kinds) });
-    assert!(installed(&report) >= 3, "too few faults were injected");
+    assert!(installed(&report, &kinds) >= 3, "too few faults were injected");
 }
 
 #[test]
 fn a_pair_serves_through_stops_cuts_and_the_death_of_its_standby() {
-    let report = assert_passes(&settings(2, &Kind::OF_A_PAIR));
-    assert_eq!(installed(&report), Kind::OF_A_PAIR.len());
+    // Each of these faults has an outage limit.
+    let report = assert_passes(&Settings { first: None, ..settings(2, &Kind::OF_A_PAIR) });
+    assert_eq!(installed(&report, &Kind::OF_A_PAIR), Kind::OF_A_PAIR.len());
 }
 
 #[test]
 fn two_directors_and_a_witness_serve_after_a_shutdown_and_a_wipe() {
-    assert_acts_pass(&Settings { witness: true, ..settings(2, &[Kind::Shutdown, Kind::Wipe]) });
+    assert_acts_pass(&with_witness(&[Kind::Shutdown, Kind::Wipe]));
 }
 
 #[test]
@@ -56,14 +60,14 @@ fn a_pair_serves_beside_a_drill_and_returns_from_a_lost_majority_as_its_status_s
 #[test]
 fn a_vip_returns_from_a_standby_that_fails_its_client_check() {
     let report = assert_passes(&settings(2, &[Kind::CheckClosedStandby]));
-    assert_eq!(installed(&report), 1);
+    assert_eq!(installed(&report, &[Kind::CheckClosedStandby]), 1);
 }
 
 #[test]
 fn reloads_pauses_and_rollbacks_lose_nothing_when_the_leader_dies() {
     let kinds = [Kind::Reload, Kind::Confirmed, Kind::Unconfirmed, Kind::Pause];
     // With this seed, both changes lose their leader, and no two acts overlap.
-    let report = assert_passes(&Settings { witness: true, seed: 37713, ..settings(2, &kinds) });
+    let report = assert_passes(&Settings { seed: 37713, ..with_witness(&kinds) });
     let details = ["SIGHUP", "leader killed", "leader killed", "pause"];
     for (kind, detail) in kinds.into_iter().zip(details) {
         let mut done = report.faults.iter().filter(|fault| fault.outcome == Outcome::Installed);
@@ -73,16 +77,19 @@ fn reloads_pauses_and_rollbacks_lose_nothing_when_the_leader_dies() {
 }
 
 /// The time is enough for one fault of each kind, even on a slow machine.
+///
+/// The first fault has an outage limit and lasts longer than that, so `availability` must judge it.
 fn settings(directors: usize, kinds: &[Kind]) -> Settings {
     Settings {
         binary: find_binary().expect("the program under test is built"),
-        seed: SEED,
+        seed: SEED + seed_offset(),
         seconds: 300,
         directors,
         witness: false,
         arbiter: None,
         profile: Profile::Default,
         kinds: kinds.to_vec(),
+        first: Some(if directors == 2 { Kind::PairKillStandby } else { Kind::FirewallLeader }),
         rounds: Some(1),
         disk: DiskKind::Layer,
         ballast: 0,
@@ -90,13 +97,24 @@ fn settings(directors: usize, kinds: &[Kind]) -> Settings {
     }
 }
 
-fn installed(report: &Report) -> usize {
-    report.faults.iter().filter(|record| record.outcome == Outcome::Installed).count()
+/// Two directors and a witness.
+fn with_witness(kinds: &[Kind]) -> Settings {
+    Settings { directors: 2, witness: true, ..settings(3, kinds) }
+}
+
+fn seed_offset() -> u64 {
+    let parse = |text: String| text.parse::<u32>().expect("LEASEHOLD_SEED is a 32-bit number");
+    std::env::var("LEASEHOLD_SEED").map_or(0, parse).into()
+}
+
+fn installed(report: &Report, kinds: &[Kind]) -> usize {
+    let records = report.faults.iter().filter(|record| kinds.contains(&record.kind));
+    records.filter(|record| record.outcome == Outcome::Installed).count()
 }
 
 fn assert_acts_pass(settings: &Settings) {
     let report = assert_passes(settings);
-    assert_eq!(installed(&report), settings.kinds.len());
+    assert_eq!(installed(&report, &settings.kinds), settings.kinds.len());
     assert_valid(&report, &["majority", "one-history"]);
 }
 
@@ -109,11 +127,12 @@ fn assert_valid(report: &Report, checkers: &[&str]) {
 
 #[expect(clippy::print_stdout, reason = "a failed test shows the run")]
 fn assert_passes(settings: &Settings) -> Report {
+    println!("seed {}: {}", settings.seed, settings.command());
     let report = run(settings, &AtomicBool::new(false), |line| println!("{line}"));
     let report = report.expect("the testbed works");
     println!("{report}");
     assert_ne!(report.sum(), OverallVerdict::Broken, "run saved in {}", report.folder.display());
-    assert_valid(&report, &["one-answerer", "way-out"]);
+    assert_valid(&report, &["one-answerer", "way-out", "availability"]);
     assert_eq!(report.failures, Vec::<String>::new());
     let [acknowledged, ..] = report.operations.get("cas").copied().unwrap_or_default();
     assert!(acknowledged >= 5, "too few changes were acknowledged");
