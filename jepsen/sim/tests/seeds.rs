@@ -1,5 +1,7 @@
 //! Runs a few seeds, each in its own process. Normal runs must pass, a planted bug must be found,
 //! and the same seed must give the same trace.
+//!
+//! The seeds are fixed. If `LEASEHOLD_SEED` is set, each kind of normal run also gets one fresh seed.
 
 #![expect(clippy::unwrap_used, reason = "helpers of a test panic as the test would")]
 
@@ -13,6 +15,24 @@ fn simulate(arguments: &[&str]) -> Output {
         .arg(keep.path())
         .output()
         .unwrap()
+}
+
+/// Like [`simulate`], for a run that must pass with any seed. If `LEASEHOLD_SEED` is set, one more run
+/// must pass, with that number added to the first seed. The output is that of the fixed seeds, since
+/// the events of a run depend on its seed.
+#[expect(clippy::print_stdout, reason = "the seed repeats the run")]
+fn simulate_normal(first: u64, count: u64, options: &[&str]) -> Output {
+    let run = |seed: u64, count: u64| {
+        simulate(&[&["--seed", &seed.to_string(), "--seeds", &count.to_string()], options].concat())
+    };
+    if let Ok(offset) = std::env::var("LEASEHOLD_SEED") {
+        let offset: u32 = offset.parse().expect("LEASEHOLD_SEED is a 32-bit number");
+        let seed = first + u64::from(offset);
+        println!("fresh seed: --seed {seed} {}", options.join(" "));
+        let fresh = run(seed, 1);
+        assert!(fresh.status.success(), "{}", text(&fresh));
+    }
+    run(first, count)
 }
 
 fn text(output: &Output) -> String {
@@ -36,14 +56,14 @@ fn a_seed_replays_byte_for_byte_and_another_differs() {
 
 #[test]
 fn half_an_hour_of_faults_causes_no_violation() {
-    let run = simulate(&["--seed", "1", "--seeds", "10", "--hours", "0.05"]);
+    let run = simulate_normal(1, 10, &["--hours", "0.05"]);
     assert!(run.status.success(), "{}", text(&run));
 }
 
 #[test]
 fn five_directors_with_the_fast_profile_cause_no_violation() {
-    let asked = ["--seed", "7", "--hours", "0.01", "--directors", "5", "--profile", "fast"];
-    let run = simulate(&asked);
+    let asked = ["--hours", "0.01", "--directors", "5", "--profile", "fast"];
+    let run = simulate_normal(7, 1, &asked);
     assert!(run.status.success(), "{}", text(&run));
 }
 
@@ -82,7 +102,7 @@ fn an_ignored_revocation_is_found() {
 
 #[test]
 fn placement_settles_under_failing_links_binds_scripts_and_services() {
-    let run = simulate(&["--placement", "--seed", "1", "--seeds", "2", "--hours", "0.2"]);
+    let run = simulate_normal(1, 2, &["--placement", "--hours", "0.2"]);
     assert!(run.status.success(), "{}", text(&run));
 }
 
@@ -101,7 +121,7 @@ fn planted_placement_bugs_are_found() {
 
 #[test]
 fn cloud_addresses_come_to_their_holders_after_each_fault_of_the_provider() {
-    let run = simulate(&["--cloud", "--seed", "2", "--hours", "0"]);
+    let run = simulate_normal(2, 1, &["--cloud", "--hours", "0"]);
     let events = ["late", "lost", "stale", "refused", "denied", "throttled"];
     let has_all = events.iter().all(|event| text(&run).contains(&format!(" cloud_{event}: ")));
     assert!(run.status.success() && has_all, "{}", text(&run));
@@ -119,7 +139,7 @@ fn planted_cloud_bugs_are_found() {
 
 /// Runs three seeds with `--members`, by default one in each shape. Each of `events` must occur.
 fn assert_passes_with(options: &[&str], events: &[&str]) {
-    let run = simulate(&[&["--members", "--seeds", "3", "--hours", "0.008"], options].concat());
+    let run = simulate_normal(1, 3, &[&["--members", "--hours", "0.008"], options].concat());
     let has_all = events.iter().all(|event| text(&run).contains(&format!(" {event}: ")));
     assert!(run.status.success() && has_all, "{options:?}: {}", text(&run));
 }
@@ -206,7 +226,7 @@ fn count(output: &Output, event: &str) -> u64 {
 
 #[test]
 fn a_pair_with_an_arbiter_survives_faults_and_arms_again() {
-    let run = simulate(&["--arbiter", "--seeds=5", "--hours=0"]);
+    let run = simulate_normal(1, 5, &["--arbiter", "--hours=0"]);
     let least = [("armed", 9), ("won", 3), ("survived", 3)];
     let has_all = least.iter().all(|(event, times)| count(&run, event) >= *times);
     assert!(run.status.success() && has_all, "{}", text(&run));
@@ -215,7 +235,7 @@ fn a_pair_with_an_arbiter_survives_faults_and_arms_again() {
 #[test]
 fn a_pair_arms_again_after_a_third_member_and_after_a_restore() {
     for act in ["--act=third-member", "--act=restore"] {
-        let run = simulate(&["--arbiter", "--members", "--hours=0", act]);
+        let run = simulate_normal(1, 1, &["--arbiter", "--members", "--hours=0", act]);
         assert!(run.status.success() && count(&run, "armed") >= 2, "{}", text(&run));
     }
 }
