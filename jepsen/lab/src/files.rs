@@ -12,6 +12,7 @@ use nix::sched::{CloneFlags, unshare};
 use nix::sys::stat::{Mode, SFlag, mknod};
 
 use crate::netns::NAMES;
+use crate::sandbox::Sandbox;
 use crate::{LabError, Result};
 
 /// Has a directory for each host, named after its network namespace.
@@ -21,9 +22,6 @@ const RUN: &str = "/run";
 
 /// If a host has a BPF file system here, its programs get that one in place of this machine's.
 pub(crate) const OWN_PINS: &str = "/run/bpf";
-
-/// The demo writes to neither directory, and must work on kernels without overlayfs.
-const OVERLAID: &[&str] = if cfg!(feature = "full") { &["/etc", "/var/lib"] } else { &[] };
 
 /// What an installation on this machine has in the overlaid directories.
 const HIDDEN: [&str; 2] = ["leasehold", "leasehold-witness"];
@@ -44,7 +42,7 @@ impl Files {
     pub(crate) fn create(&self) -> Result<()> {
         mount_new("tmpfs", &self.root, "mode=755")?;
         create_directory(&self.outside("/run/lock"))?;
-        for (nth, lower) in OVERLAID.iter().enumerate() {
+        for (nth, lower) in overlaid().iter().enumerate() {
             let [upper, work] = ["upper", "work"].map(|name| self.outside(format!("{name}{nth}")));
             create_directory(&upper)?;
             create_directory(&work)?;
@@ -81,13 +79,10 @@ impl Files {
 
     /// Gives the calling thread, and the programs that it starts, the host's directories for good.
     pub(crate) fn move_this_thread(&self) -> Result<()> {
-        let none = None::<&str>;
-        unshare(CloneFlags::CLONE_NEWNS)
-            .and_then(|()| mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none))
-            .map_err(LabError::errno("making a mount namespace"))?;
+        unshare_mounts().map_err(LabError::errno("making a mount namespace"))?;
         let shared = shared_directories();
         // `/run` is the last, because it hides `self.root`.
-        for own in OVERLAID.iter().chain(&[RUN]).map(Path::new) {
+        for own in overlaid().iter().chain(&[RUN]).map(Path::new) {
             let is_hidden =
                 |path: &&PathBuf| path.starts_with(own) && *path != own && path.is_dir();
             for directory in shared.iter().filter(is_hidden) {
@@ -101,6 +96,23 @@ impl Files {
         }
         Ok(())
     }
+}
+
+/// The demo, in its sandbox, writes to neither directory, and must work without overlayfs.
+fn overlaid() -> &'static [&'static str] {
+    if Sandbox::current().is_some() { &[] } else { &["/etc", "/var/lib"] }
+}
+
+/// Gives the calling thread a mount namespace whose new mounts do not reach the machine.
+pub(crate) fn unshare_mounts() -> nix::Result<()> {
+    let none = None::<&str>;
+    unshare(CloneFlags::CLONE_NEWNS)?;
+    mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_SLAVE, none)
+}
+
+/// Mounts a new file system of this kind on an existing directory.
+pub(crate) fn mount_kind(kind: &str, at: &str) -> nix::Result<()> {
+    mount(Some(kind), at, Some(kind), MsFlags::MS_NOSUID | MsFlags::MS_NODEV, None::<&str>)
 }
 
 /// Returns a path to `program` that every user can reach; its own directory may be closed to them.

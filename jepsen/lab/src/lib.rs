@@ -48,8 +48,10 @@ mod netns;
 pub mod observer;
 mod owner;
 pub mod peers;
+mod privileges;
 mod process;
 pub mod relay;
+pub mod sandbox;
 mod scratch;
 #[cfg(feature = "full")]
 pub mod site;
@@ -76,6 +78,7 @@ pub use observer::observation::{Duplicate, DuplicateKind, Observation, Outage, R
 pub use observer::syns::{Syn, SynWatch, Syns};
 pub use observer::tap::{Carried, Frame};
 pub use observer::{Observer, Settings};
+pub use privileges::check_privileges;
 pub use process::{Process, Program};
 pub use scratch::Scratch;
 pub use sweep::{PinDir, Swept, sweep};

@@ -16,7 +16,7 @@ use crate::{LabError, Result};
 
 /// Recorded pins are removed only if they are below this directory.
 const PINS: &str = "/sys/fs/bpf/leasehold";
-const BPFFS: &str = "/sys/fs/bpf";
+pub(crate) const BPFFS: &str = "/sys/fs/bpf";
 
 /// Serialises changes to the file in which this process records its pins.
 static NOTE: Mutex<()> = Mutex::new(());

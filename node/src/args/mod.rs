@@ -308,7 +308,15 @@ pub(super) enum Command {
     /// only the addresses have changed, use `--address`, which keeps the cluster.
     Recover(Recover),
     /// Demonstrate failovers, with three directors in network namespaces.
-    Demo,
+    ///
+    /// Without root, it runs in a user namespace, with a slower and weaker fence that needs no BPF.
+    /// It leaves nothing behind.
+    Demo {
+        /// Afterwards, leave the cluster up until Ctrl-C, and print commands to try and the address
+        /// of the status page.
+        #[arg(long)]
+        keep: bool,
+    },
     /// Print a static pod that runs a director on a Kubernetes control plane node.
     StaticPod {
         /// The image. The default is this version's, under the name that its archive has.

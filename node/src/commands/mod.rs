@@ -79,9 +79,11 @@ pub(crate) fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Global { command } => edit::global(&target, &command),
         Command::Recover(args) => recover::recover(&arguments.data_dir, &args),
         #[cfg(feature = "demo")]
-        Command::Demo => demo::run(),
+        Command::Demo { keep } => return demo::run(keep),
         #[cfg(not(feature = "demo"))]
-        Command::Demo => anyhow::bail!("this build has no demo; rebuild with the feature `demo`"),
+        Command::Demo { .. } => {
+            anyhow::bail!("this build has no demo; rebuild with the feature `demo`")
+        }
         Command::StaticPod { image } => static_pod::print(image),
         Command::Completion { shell } => manual::completion(shell),
         Command::Manual { directory } => manual::pages(&directory),

@@ -6,6 +6,7 @@ mod arbiter_script;
 mod arbiter_setting;
 mod bundle;
 mod conditions;
+mod demo;
 mod doctor;
 mod edit;
 mod events;

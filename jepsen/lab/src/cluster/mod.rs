@@ -26,6 +26,7 @@ use crate::capture::Capture;
 use crate::disk::{Disk, Make};
 use crate::flows::Flows;
 use crate::peers::arbiter::Arbiter;
+use crate::sandbox::Sandbox;
 use crate::wall_clock::WallClock;
 use crate::{Host, LabError, Lan, PinDir, Port, Process, Program, Result, Scratch};
 
@@ -263,7 +264,11 @@ impl Cluster {
             let token = self.cli(0, &["token", "create", "--role", role])?;
             self.cli(index, &[&["join", "--token", token.trim(), &peer], &own[..]].concat())?;
         }
-        self.adopt_pins(index).map(|()| index)
+        // A sandbox's pins end with it, and it may have no BPF file system.
+        if Sandbox::current().is_none() {
+            self.adopt_pins(index)?;
+        }
+        Ok(index)
     }
 
     /// Takes over the removal of a member's pins. Call this whenever the member has got a new

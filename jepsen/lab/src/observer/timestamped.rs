@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
 use nix::errno::Errno;
-use nix::sys::socket::sockopt::{RcvBufForce, ReceiveTimestampns, RxqOvfl};
+use nix::sys::socket::sockopt::{RcvBuf, RcvBufForce, ReceiveTimestampns, RxqOvfl};
 use nix::sys::socket::{ControlMessageOwned, MsgFlags, SockaddrStorage, recvmsg, setsockopt};
 use nix::time::ClockId;
 use socket2::{Domain, Socket, Type};
@@ -36,8 +36,10 @@ pub(super) struct Arrival<'a> {
 
 impl TimestampedSocket {
     pub(super) fn new(socket: OwnedFd) -> Result<TimestampedSocket> {
-        setsockopt(&socket, ReceiveTimestampns, &true)
-            .and_then(|()| setsockopt(&socket, RcvBufForce, &RECEIVE_BUFFER))
+        setsockopt(&socket, RcvBufForce, &RECEIVE_BUFFER)
+            // In a user namespace, the buffer cannot exceed `net.core.rmem_max`.
+            .or_else(|_| setsockopt(&socket, RcvBuf, &RECEIVE_BUFFER))
+            .and_then(|()| setsockopt(&socket, ReceiveTimestampns, &true))
             .and_then(|()| setsockopt(&socket, RxqOvfl, &1))
             .map_err(LabError::errno("setting up the observer's socket"))?;
         Ok(TimestampedSocket { socket, frames_lost: 0 })
