@@ -7,7 +7,7 @@ use leasehold_daemon::support::out;
 use leasehold_lab::cluster::{Cluster, Fault, FaultResult, measure_fault};
 use leasehold_lab::peers::web;
 
-use super::site::{INSTANCE, VIP};
+use super::cluster::{INSTANCE, VIP};
 
 const FAULTS: [Fault; 7] = [
     Fault::KillDaemon,

@@ -13,9 +13,9 @@ use leasehold_lab::Host;
 use leasehold_lab::cluster::Cluster;
 use leasehold_lab::sandbox::{SYSTEM_PATH, Sandbox};
 
+use super::cluster::{INSTANCE, VIP};
 use super::on_path;
 use super::page::Page;
-use super::site::{INSTANCE, VIP};
 
 const SCRIPTS: &str = "/run";
 

@@ -1,10 +1,10 @@
 //! `leasehold demo`: runs a cluster in network namespaces, and shows its failovers as a client sees
 //! them. It all happens in the lab's sandbox, so there is nothing to clean up.
 
+mod cluster;
 mod failovers;
 mod keep;
 mod page;
-mod site;
 
 use std::process::ExitCode;
 
@@ -12,8 +12,8 @@ use anyhow::bail;
 use leasehold_daemon::support::out;
 use leasehold_lab::sandbox::{self, Sandbox};
 
+use cluster::DemoCluster;
 use page::Page;
-use site::Site;
 
 const WITHOUT_BPF: &str = "\
 without the privileges for BPF, the demo runs in a user namespace with `--fence address-lifetime`:
@@ -48,9 +48,9 @@ fn demonstrate(sandbox: Sandbox, keep: bool) -> anyhow::Result<()> {
         "starting three directors, a client and three web servers, each in its own network \
          namespace ...",
     );
-    let mut site = Site::start(&binary, sandbox.is_privileged())?;
-    failovers::show(&mut site.cluster, sandbox.is_privileged())?;
-    page.map_or(Ok(()), |page| keep::until_interrupted(&site.cluster, sandbox, &binary, &page))
+    let mut demo = DemoCluster::start(&binary, sandbox.is_privileged())?;
+    failovers::show(&mut demo.cluster, sandbox.is_privileged())?;
+    page.map_or(Ok(()), |page| keep::until_interrupted(&demo.cluster, sandbox, &binary, &page))
 }
 
 fn on_path(program: &str) -> bool {

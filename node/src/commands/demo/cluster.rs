@@ -13,14 +13,14 @@ pub(super) const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
 /// The real servers' default gateway; it moves with the VIP.
 const GATEWAY: &str = "10.9.0.254";
 
-pub(super) struct Site {
+pub(super) struct DemoCluster {
     _real_servers: (Lan, Vec<Web>),
     pub(super) cluster: Cluster,
 }
 
-impl Site {
+impl DemoCluster {
     /// Returns once the client gets an answer from the VIP.
-    pub(super) fn start(binary: &Path, is_privileged: bool) -> anyhow::Result<Site> {
+    pub(super) fn start(binary: &Path, is_privileged: bool) -> anyhow::Result<DemoCluster> {
         let mut plan = Plan::as_shipped(binary.to_owned());
         let mut configuration = configuration();
         if !is_privileged {
@@ -34,7 +34,7 @@ impl Site {
         cluster.apply("toml", &configuration)?;
         cluster.wait_for_holder(INSTANCE)?;
         cluster.wait_for("the first answer", |cluster| web::ask(&cluster.client, VIP))?;
-        Ok(Site { _real_servers: real_servers, cluster })
+        Ok(DemoCluster { _real_servers: real_servers, cluster })
     }
 }
 
