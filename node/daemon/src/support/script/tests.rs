@@ -145,7 +145,9 @@ async fn a_program_inherits_no_groups_or_environment() {
     }
     assert_eq!(lines[2], "/");
     let env = format!("LEASEHOLD_EPOCH=17 PATH={PATH} PWD=/");
-    assert_eq!(lines[3].replace(" _=/usr/bin/env", "").trim(), env);
+    let is_set_by_bash = |word: &&str| word.starts_with("_=") || word.starts_with("SHLVL=");
+    let words: Vec<_> = lines[3].split_whitespace().filter(|word| !is_set_by_bash(word)).collect();
+    assert_eq!(words.join(" "), env);
 }
 
 #[tokio::test]

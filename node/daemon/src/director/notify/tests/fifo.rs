@@ -19,6 +19,12 @@ use crate::director::notify::notification::{Keys, Notification};
 use crate::director::notify::sinks::Sinks;
 use crate::support::script::fixtures::{open_folder, script_user};
 
+/// Writes a script that its user can read, whatever the umask is.
+fn write_reader(path: &Path, text: &str) {
+    fs::write(path, text).unwrap();
+    fs::set_permissions(path, fs::Permissions::from_mode(0o644)).unwrap();
+}
+
 fn settings(path: &Path, script: Option<Script>) -> Settings {
     let alerts = Alerts {
         notify_fifo: Some(path.display().to_string()),
@@ -162,7 +168,7 @@ async fn the_reader_gets_the_path_and_all_states_after_a_restart() {
         "#!/bin/sh\nexec 3< \"$2\"\nfor i in 1 2; do read -r line <&3; echo \"$1 $line\" > {}; done\nexit 1\n",
         sink.path()
     );
-    fs::write(&reader, text).unwrap();
+    write_reader(&reader, &text);
     let command = format!("/bin/sh {} 'first word'", reader.display());
     let script = Script { command, user: None, group: None };
     let (events, task) = start(settings(&path, Some(script)), States::default());
@@ -186,7 +192,7 @@ async fn a_restarted_reader_gets_no_states_of_removed_instances() {
     let reader = folder.path().join("reader");
     // The reader script reads one line, then exits.
     let text = format!("#!/bin/sh\nread -r line < \"$1\"; echo \"$line\" > {}\n", sink.path());
-    fs::write(&reader, text).unwrap();
+    write_reader(&reader, &text);
     let command = format!("/bin/sh {}", reader.display());
     let script = Script { command, user: None, group: None };
     let (events, _task) = start(settings(&path, Some(script)), States::default());
@@ -221,7 +227,7 @@ async fn a_new_reader_gets_nothing_until_the_old_reader_has_exited() {
         sink.path()
     );
     let reader = folder.path().join("reader");
-    fs::write(&reader, text).unwrap();
+    write_reader(&reader, &text);
     let alerts = |who: &str| Alerts {
         notify_fifo: Some(folder.path().join("fifo").display().to_string()),
         notify_fifo_script: Some(Script {
