@@ -28,6 +28,7 @@ fn writer(dir: &Path, steps: usize, seed: u64) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command
         .args(["--exact", "acknowledged_writes_survive_kill_9", "--nocapture", "--test-threads=1"])
+        .arg("--ignored")
         .env("CRASH_WRITER", format!("{steps} {seed}"))
         .env("CRASH_STORE", dir)
         .stdout(Stdio::piped());
@@ -61,6 +62,7 @@ fn kill_later(mut child: Child, random: &mut Random) -> String {
 }
 
 #[test]
+#[ignore = "slow"]
 fn acknowledged_writes_survive_kill_9() {
     if let Ok(orders) = std::env::var("CRASH_WRITER") {
         return write_as_child(&orders);
@@ -120,6 +122,7 @@ fn power_cuts() -> u64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn acknowledged_writes_survive_power_cuts() {
     for trace_seed in 0..3 {
         let (root, events) = record(60, trace_seed);

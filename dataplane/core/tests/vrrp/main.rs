@@ -16,6 +16,7 @@ fn every_outcome() -> BTreeSet<Option<Reason>> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn fuzzed_packets_reach_every_drop_reason() {
     let mut random = Random::new(4);
     let seeds = seeds();

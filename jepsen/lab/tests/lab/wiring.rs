@@ -136,14 +136,14 @@ fn a_killed_tree_has_released_the_lock_of_a_child_that_exits_slowly() -> Result<
     let path = folder.join("lock");
     // The kernel takes milliseconds to close each packet socket, whichever end it begins at.
     let script = "
-import fcntl, os, socket, sys, threading, time
+import fcntl, os, signal, socket, sys, threading
 if os.fork() == 0:
     sockets = lambda: [socket.socket(socket.AF_PACKET, socket.SOCK_RAW) for _ in range(20)]
     before, lock, after = sockets(), open(sys.argv[1], 'w'), sockets()
     fcntl.flock(lock, fcntl.LOCK_EX)
-    threading.Thread(target=time.sleep, args=[1000]).start()
+    threading.Thread(target=signal.pause).start()
     print('ready', flush=True)
-time.sleep(1000)";
+signal.pause()";
     let process = Program::new("locker", "python3").args(["-c", script]).arg(&path).start(&host)?;
     process.wait_for_line("ready", LIMIT)?;
     let lock = std::fs::File::open(&path).unwrap();

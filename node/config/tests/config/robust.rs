@@ -189,6 +189,7 @@ fn is_parameter(index: usize) -> bool {
 
 /// An unknown keyword is reported in every supported block.
 #[test]
+#[ignore = "slow"]
 fn every_unknown_keyword_is_reported() {
     let lines: Vec<&str> = SAMPLE.lines().collect();
     for index in 0..=lines.len() {
@@ -201,6 +202,7 @@ fn every_unknown_keyword_is_reported() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn exponential_definitions_are_refused() {
     let mut text = String::from("$A0=x\n");
     for level in 1..60 {
@@ -215,6 +217,7 @@ fn exponential_definitions_are_refused() {
 /// Oversized input is handled quickly. The result is an error with a position, or a truncated list
 /// of diagnostics.
 #[test]
+#[ignore = "slow"]
 fn oversized_input_is_refused_with_a_position() {
     let cases = [
         ("~SEQ(A,1,60000) ~SEQ(B,1,60000) $C=1\n".to_owned(), "expansion never ends"),
@@ -295,6 +298,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn no_mutation_makes_it_panic(
         cuts in prop::collection::vec((any::<prop::sample::Index>(), "[\\{\\}()\"'$@~#!\\\\\n\0 a0.]{0,3}"), 1..6),
     ) {
@@ -309,6 +313,7 @@ proptest! {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_virtual_servers_are_read_in_reasonable_time() {
     let mut text = String::new();
     for group in 0..64u32 {
@@ -328,6 +333,7 @@ fn many_virtual_servers_are_read_in_reasonable_time() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn fifty_thousand_virtual_servers_are_within_the_limits() {
     let server = |port| {
         format!(
@@ -388,6 +394,7 @@ fn too_many_real_servers_are_refused_with_a_place() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_large_configuration_is_read_in_reasonable_time() {
     // The limit is 4096 instances. Each has its own VIP, and VRIDs are reused on different
     // interfaces.

@@ -2,7 +2,7 @@
 //! unbounded memory, or refuse input without a diagnostic.
 //!
 //! By default it runs briefly.
-//! `FUZZ_SECONDS=600 cargo test -p leasehold-node-config --test fuzz -- --nocapture` runs for that
+//! `FUZZ_SECONDS=600 cargo test --profile lab --test fuzz -- --ignored --nocapture` runs for that
 //! much CPU time, prints statistics, and saves each parser's slowest and most memory-hungry input.
 //! `FUZZ_SEED` sets the seed; `FUZZ_INPUT=FILE` replays one saved input.
 
@@ -104,6 +104,7 @@ fn measured(texts: &Texts, text: &str, toml: bool) -> Outcome {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_mutation_breaks_a_parser() {
     let texts = Texts::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data"));
     if let Ok(path) = std::env::var("FUZZ_INPUT") {

@@ -102,6 +102,7 @@ async fn an_isolated_leader_cannot_confirm_and_is_replaced() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_proposal_without_a_quorum_has_an_unknown_outcome() {
     let cluster = Cluster::with_timeouts(3).await;
     cluster.wires.isolate(NodeId(1), nodes([2, 3]));

@@ -57,6 +57,7 @@ async fn a_new_member_gets_a_snapshot_of_purged_entries() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_snapshot_is_not_read_again_and_again_for_a_member_that_is_away() {
     let mut cluster = Cluster::with_timeouts(1).await;
     cluster.join(2).await;

@@ -8,6 +8,7 @@ use super::cluster::{Cluster, token, within};
 const ROUNDS: u64 = 300;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_change_reaches_every_follower_soon() {
     let cluster = Cluster::of(3).await;
     let mut figures = Figures::default();

@@ -18,6 +18,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateMachine, TempDir> for Builder {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn the_store_passes_the_suite() {
     Suite::test_all(Builder).await.unwrap();
 }

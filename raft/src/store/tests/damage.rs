@@ -201,6 +201,7 @@ fn a_log_that_sled_wrote_is_refused_also_beside_one_of_redb() {
 /// Flips bits throughout the redb file. Each copy must either be refused, or open with exactly the
 /// entries that were written. It must never open with entries missing.
 #[test]
+#[ignore = "slow"]
 fn a_bit_flipped_anywhere_is_refused_or_harmless() {
     in_a_directory(async |dir| {
         let path = fill(dir).await;

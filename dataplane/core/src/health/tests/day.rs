@@ -233,6 +233,7 @@ impl Day {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_day_of_flapping_is_fully_reported_in_bounded_memory() {
     let mut random = Random::new(0x1ea5_e401);
     let mut day = Day::new(&mut random);

@@ -1,4 +1,6 @@
 //! Tests that writing, reading and validating a document are consistent with each other.
+//!
+//! The large strategies are boxed, or an unoptimised build would overflow the stack.
 
 mod check;
 mod virtual_server;
@@ -51,6 +53,7 @@ fn any_instance() -> impl Strategy<Value = Instance> {
             canonical::instance(&mut instance);
             instance
         })
+        .boxed()
 }
 
 fn any_config() -> impl Strategy<Value = Config> {

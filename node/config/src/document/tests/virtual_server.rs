@@ -49,8 +49,8 @@ fn any_real() -> impl Strategy<Value = RealServer> {
     let numbers = (any::<u16>(), 0..3u32, 0..3u32, any::<bool>(), any::<bool>());
     let texts = (of(".{0,5}"), of(any_script()), of(any_script()), of(any::<bool>()));
     let checks = prop::collection::vec(any_check(), 0..3);
-    (any_address(), of(any_kind()), numbers, texts, checks).prop_map(
-        |(address, lb_kind, numbers, texts, checks)| RealServer {
+    (any_address(), of(any_kind()), numbers, texts, checks)
+        .prop_map(|(address, lb_kind, numbers, texts, checks)| RealServer {
             address,
             weight: numbers.0,
             source_nat: numbers.0 % 2 == 0,
@@ -64,8 +64,8 @@ fn any_real() -> impl Strategy<Value = RealServer> {
             notify_down: texts.2.map(Box::new),
             smtp_alert: texts.3,
             checks,
-        },
-    )
+        })
+        .boxed()
 }
 
 fn any_server() -> impl Strategy<Value = VirtualServer> {
@@ -104,8 +104,8 @@ fn any_server() -> impl Strategy<Value = VirtualServer> {
     let sorry =
         sorry.prop_map(|(address, lb_kind, inhibit)| SorryServer { address, lb_kind, inhibit });
     let reals = prop::collection::vec(any_real(), 0..3);
-    (first, second, switches, quorum, health, of(sorry), reals).prop_map(
-        |(first, second, switches, quorum, health, sorry_server, real_servers)| {
+    (first, second, switches, quorum, health, of(sorry), reals)
+        .prop_map(|(first, second, switches, quorum, health, sorry_server, real_servers)| {
             let mut server = VirtualServer {
                 service: first.0,
                 protocol: first.1,
@@ -134,8 +134,8 @@ fn any_server() -> impl Strategy<Value = VirtualServer> {
             };
             canonical::virtual_server(&mut server);
             server
-        },
-    )
+        })
+        .boxed()
 }
 
 pub(super) fn any_servers() -> impl Strategy<Value = Vec<VirtualServer>> {

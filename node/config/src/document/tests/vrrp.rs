@@ -83,8 +83,8 @@ fn any_tracking() -> impl Strategy<Value = Tracking> {
 fn any_notify() -> impl Strategy<Value = Notify> {
     let scripts = (of(any_script()), of(any_script()), of(any_script()), of(any_script()));
     let more = (of(any_script()), of(any_script()), of(any_script()));
-    (scripts, more, of(any::<bool>()), of(any::<bool>())).prop_map(
-        |(scripts, more, notify_priority_changes, smtp_alert)| Notify {
+    (scripts, more, of(any::<bool>()), of(any::<bool>()))
+        .prop_map(|(scripts, more, notify_priority_changes, smtp_alert)| Notify {
             notify: scripts.0,
             notify_master: scripts.1,
             notify_backup: scripts.2,
@@ -94,8 +94,8 @@ fn any_notify() -> impl Strategy<Value = Notify> {
             notify_master_rx_lower_pri: more.2,
             notify_priority_changes,
             smtp_alert,
-        },
-    )
+        })
+        .boxed()
 }
 
 pub(super) fn any_candidate() -> impl Strategy<Value = Candidate> {
@@ -130,22 +130,24 @@ fn any_route() -> impl Strategy<Value = Route> {
     let scope = select(vec![Scope::Global, Scope::Site, Scope::Link, Scope::Host]);
     let first = (of(any_network()), kind, of(any::<IpAddr>()), of(".{0,5}"), of(any::<IpAddr>()));
     let numbers = (of(1..=u32::MAX), of(any::<u32>()), of(1..=u32::MAX));
-    (first, numbers, of(scope), any::<bool>()).prop_map(|(first, numbers, scope, onlink)| {
-        let mut route = Route {
-            to: first.0,
-            kind: first.1,
-            via: first.2,
-            dev: first.3,
-            src: first.4,
-            table: numbers.0,
-            metric: numbers.1,
-            mtu: numbers.2,
-            scope,
-            onlink,
-        };
-        canonical::route(&mut route);
-        route
-    })
+    (first, numbers, of(scope), any::<bool>())
+        .prop_map(|(first, numbers, scope, onlink)| {
+            let mut route = Route {
+                to: first.0,
+                kind: first.1,
+                via: first.2,
+                dev: first.3,
+                src: first.4,
+                table: numbers.0,
+                metric: numbers.1,
+                mtu: numbers.2,
+                scope,
+                onlink,
+            };
+            canonical::route(&mut route);
+            route
+        })
+        .boxed()
 }
 
 fn any_rule() -> impl Strategy<Value = Rule> {
@@ -169,8 +171,8 @@ pub(super) fn any_rest() -> impl Strategy<Value = Instance> {
     let sending = (any_adverts(), any_garp(), of(any_vmac()));
     let gateways = btree_set(any::<IpAddr>(), 0..3);
     let tracking = (any_tracking(), any::<bool>(), gateways);
-    (excluded, routing, sending, tracking, any_notify()).prop_map(
-        |(excluded, routing, sending, tracking, notify)| Instance {
+    (excluded, routing, sending, tracking, any_notify())
+        .prop_map(|(excluded, routing, sending, tracking, notify)| Instance {
             virtual_ipaddress_excluded: excluded,
             virtual_routes: routing.0,
             virtual_rules: routing.1,
@@ -183,8 +185,8 @@ pub(super) fn any_rest() -> impl Strategy<Value = Instance> {
             track_gateway: tracking.2.into_iter().collect(),
             notify,
             ..Instance::new(1, "eth0")
-        },
-    )
+        })
+        .boxed()
 }
 
 fn any_track_script() -> impl Strategy<Value = TrackScript> {
@@ -314,8 +316,8 @@ fn any_alerts() -> impl Strategy<Value = Alerts> {
 pub(super) fn any_global() -> impl Strategy<Value = Global> {
     let groups = (of(any::<Ipv4Addr>()), of(any::<Ipv6Addr>()));
     let pacing = (of(1..=1_000_000u32), of(1..=1_000_000u32));
-    (groups, of(any_version()), any_garp(), pacing, any_alerts()).prop_map(
-        |(groups, vrrp_version, garp, pacing, alerts)| {
+    (groups, of(any_version()), any_garp(), pacing, any_alerts())
+        .prop_map(|(groups, vrrp_version, garp, pacing, alerts)| {
             let mut global = Global {
                 vrrp_mcast_group4: groups.0,
                 vrrp_mcast_group6: groups.1,
@@ -328,8 +330,8 @@ pub(super) fn any_global() -> impl Strategy<Value = Global> {
             };
             canonical::global(&mut global);
             global
-        },
-    )
+        })
+        .boxed()
 }
 
 #[test]

@@ -24,6 +24,7 @@ const CHOICES: usize = 1500;
 
 proptest! {
     #[test]
+    #[ignore = "slow"]
     fn a_document_is_written_as_toml_and_read_back(
         choices in prop::collection::vec(0..30_000u32, 0..CHOICES),
     ) {
@@ -36,6 +37,7 @@ proptest! {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn a_document_round_trips_through_keepalived(
         choices in prop::collection::vec(0..30_000u32, 0..CHOICES),
     ) {

@@ -107,6 +107,7 @@ impl World {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_generator_gives_every_condition_and_every_cause_of_a_move() {
     let (mut runner, scenarios) = (TestRunner::deterministic(), any_scenario());
     let (mut codes, mut causes) = (BTreeSet::new(), BTreeSet::new());
@@ -132,6 +133,7 @@ proptest! {
     /// With constant reports, placement converges within a few moves per group plus the delays.
     /// After that it makes no further decision, however much time passes.
     #[test]
+    #[ignore = "slow"]
     fn placement_converges(scenario in any_scenario()) {
         let mut world = scenario.world();
         world.run();
@@ -166,6 +168,7 @@ proptest! {
 
     /// The text names the director and the time of each group's first move, and no other move.
     #[test]
+    #[ignore = "slow"]
     fn what_explain_foretells_happens(scenario in any_scenario(), age_ms in 0..12_000u64) {
         let mut world = scenario.world();
         world.record_client_checks();

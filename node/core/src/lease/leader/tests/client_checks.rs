@@ -121,6 +121,7 @@ impl Checked {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_moves_in_an_hour_of_a_fault_that_follows_the_vip() {
     for (directors, first_hour, second_hour) in [(2, 32, 24), (3, 48, 36)] {
         let mut site = Checked::serving();
@@ -165,6 +166,7 @@ fn a_blip_ends_on_the_director_that_last_passed_if_the_others_lack_the_port() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_director_that_recovers_is_found_despite_restarts() {
     for repaired in ALL {
         let mut site = Checked::serving();
@@ -200,6 +202,7 @@ fn a_preferred_director_that_failed_does_not_preempt_but_tracking_brings_it_back
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_director_that_tracking_favours_in_vain_waits_longer_each_time() {
     let mut site = Checked::serving();
     site.drain(DS3);
@@ -225,6 +228,7 @@ fn tracking_decides_between_rounds_in_which_all_fail() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_check_that_has_never_passed_gets_one_round_and_leaves_tracking_on() {
     let mut site = Checked::serving();
     site.run(70);

@@ -39,6 +39,7 @@ fn the_holder_keeps_its_lease_without_the_leader() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_cut_between_the_holder_and_the_leader_alone_moves_nothing() {
     let mut cluster = Cluster::serving();
     cluster.cut(DS1, DS3);
@@ -104,6 +105,7 @@ fn a_restarted_member_learns_that_old_revocations_are_cleared() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn after_a_partition_of_all_members_the_holder_reopens_without_a_new_grant() {
     let mut cluster = Cluster::serving();
     let lease = cluster.state.leases[&GROUP].clone();
@@ -117,6 +119,7 @@ fn after_a_partition_of_all_members_the_holder_reopens_without_a_new_grant() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_release_that_cannot_reach_the_leader_ends_in_a_revocation() {
     let mut cluster = Cluster::serving();
     cluster.without_raft.insert(DS1);
@@ -128,6 +131,7 @@ fn a_release_that_cannot_reach_the_leader_ends_in_a_revocation() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_holder_that_reaches_no_leader_is_replaced_once_it_serves_worse() {
     let without_link = MemberReport::default();
     let mut impaired = healthy();
@@ -190,6 +194,7 @@ fn voters_without_a_quorum_still_say_whom_they_miss() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_director_whose_log_hangs_misses_one_grant_and_gets_no_second() {
     let mut cluster = Cluster::serving();
     cluster.without_log.insert(DS2);
@@ -223,6 +228,7 @@ fn a_shorter_ttl_counts_once_the_longer_one_has_been_waited_out() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_cluster_sends_about_twenty_renewals_a_second() {
     let mut cluster = Cluster::serving();
     cluster.renewals_sent = 0;
@@ -245,6 +251,7 @@ fn replayed_renewals_do_not_keep_a_dead_holder_alive() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_idle_member_reports_once_a_second_but_at_once_after_a_new_entry() {
     let mut cluster = Cluster::serving();
     cluster.run(5000);
@@ -257,6 +264,7 @@ fn an_idle_member_reports_once_a_second_but_at_once_after_a_new_entry() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_leader_misses_a_dead_member_within_a_ttl_and_one_without_raft_after_two_reports() {
     for (is_dead, kept_ms, missed_ms) in [(true, 350, TTL_MS + 10), (false, 1500, TTL_MS + 2010)] {
         let mut cluster = Cluster::serving();

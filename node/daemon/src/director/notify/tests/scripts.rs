@@ -113,6 +113,7 @@ async fn the_environment_describes_the_transition() {
 /// A misbehaving script does not delay the scripts of other instances. The next script of the same
 /// instance runs once the bad script has exited or was killed.
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_bad_script_delays_only_its_own_instance_until_it_times_out() {
     for bad in [
         "exec tail -f /dev/null",

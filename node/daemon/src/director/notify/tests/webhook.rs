@@ -95,6 +95,7 @@ async fn after_three_failed_attempts_the_next_notification_is_posted() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_server_that_does_not_answer_is_asked_again() {
     let (url, mut requests) = server(vec![0, 200]).await;
     let queue = Queue::new("webhook", 8);

@@ -174,6 +174,7 @@ async fn a_lost_lease_is_notified_once_its_addresses_are_unbound() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_stop_waits_a_limited_time_for_its_scripts() {
     let folder = open_folder();
     let path = pipe(folder.path());
@@ -249,6 +250,7 @@ async fn server_changes_reach_a_new_pipe_and_are_delivered_during_a_stop() {
 }
 
 #[tokio::test]
+#[ignore = "slow"]
 async fn a_hung_health_thread_does_not_block_a_stop() {
     let daemon = Daemon::start(Config::default());
     daemon.report(&["eth0"]);
