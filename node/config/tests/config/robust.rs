@@ -298,7 +298,6 @@ proptest! {
     }
 
     #[test]
-    #[ignore = "slow"]
     fn no_mutation_makes_it_panic(
         cuts in prop::collection::vec((any::<prop::sample::Index>(), "[\\{\\}()\"'$@~#!\\\\\n\0 a0.]{0,3}"), 1..6),
     ) {
