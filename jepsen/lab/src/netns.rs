@@ -239,6 +239,7 @@ mod tests {
     use crate::until;
 
     #[test]
+    #[ignore = "needs root"]
     fn dropping_a_host_kills_its_remaining_processes() -> Result<()> {
         let host = Host::new("left")?;
         let path = host.path();

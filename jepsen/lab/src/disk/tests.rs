@@ -32,6 +32,7 @@ fn unmount_and_remove(at: &Path, disk: Disk) {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_power_cut_loses_only_unsynced_data_and_names() {
     let (at, disk) = disk();
     let path = at.join("log");
@@ -49,6 +50,7 @@ fn a_power_cut_loses_only_unsynced_data_and_names() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn syncs_and_reads_fail_until_the_fault_is_cleared() {
     let (at, disk) = disk();
     let path = at.join("log");
@@ -68,6 +70,7 @@ fn syncs_and_reads_fail_until_the_fault_is_cleared() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_blocked_sync_does_not_block_reads_and_fails_on_a_power_cut() {
     let (at, disk) = disk();
     let path = at.join("log");
@@ -97,6 +100,7 @@ fn a_blocked_sync_does_not_block_reads_and_fails_on_a_power_cut() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn sockets_locks_and_directories_work_and_a_full_disk_returns_enospc() {
     let (at, disk) = disk();
     let inside = at.join("data");

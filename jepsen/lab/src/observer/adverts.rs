@@ -156,6 +156,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn an_advert_on_the_wire_is_recorded_with_its_timestamp() -> Result<()> {
         let lan = crate::Lan::new("adverts", "10.77.0.0/24", None)?;
         let (speaker, listener) = (Host::new("speaker")?, Host::new("listener")?);

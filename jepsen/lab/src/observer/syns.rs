@@ -118,6 +118,7 @@ mod tests {
     use crate::now_ns;
 
     #[test]
+    #[ignore = "needs root"]
     fn only_the_syn_of_a_connection_is_recorded_with_both_ports() -> Result<()> {
         let lan = crate::Lan::new("questions", "10.78.0.0/24", None)?;
         let (client, server) = (Host::new("asker")?, Host::new("server")?);

@@ -196,6 +196,7 @@ mod tests {
     use crate::{Lan, now_ns, until};
 
     #[test]
+    #[ignore = "needs root"]
     fn a_directors_frames_from_a_vip_are_recorded_for_any_destination() -> Result<()> {
         let lan = Lan::new("tapped", "10.79.0.0/24", Some("fd79::/64"))?;
         let hosts = [Host::new("ds1")?, Host::new("rs1")?, Host::new("to")?, Host::new("by")?];

@@ -182,6 +182,7 @@ mod tests {
     use crate::until;
 
     #[test]
+    #[ignore = "needs root"]
     fn every_address_serves_the_page_and_connections_are_counted() -> Result<()> {
         let host = Host::new("many")?;
         let many = Many::start(&host, "10.200.0.0/16", 80, Service::Http)?;
@@ -199,6 +200,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs root"]
     fn an_idle_connection_stays_open_until_the_client_closes() -> Result<()> {
         let host = Host::new("many")?;
         let many = Many::start(&host, "10.200.0.0/16", 80, Service::Tcp)?;

@@ -72,6 +72,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs Python"]
     fn the_shim_shifts_the_wall_clock_but_not_the_boot_clock() {
         let name = format!("leasehold-lab-{}-{}", Owner::this().tag(), next_number());
         let directory = std::env::temp_dir().join(name);

@@ -25,6 +25,7 @@ fn is_healthy(answer: &std::io::Result<String>) -> bool {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn each_http_fault_is_visible_until_it_is_healed() -> Result<()> {
     let (host, address) = site()?;
     let mut server = Faulty::start(&host, address, Protocol::Http)?;
@@ -65,6 +66,7 @@ fn each_http_fault_is_visible_until_it_is_healed() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_server_that_is_not_accepting_can_be_stopped() -> Result<()> {
     let (host, address) = site()?;
     let mut server = Faulty::start(&host, address, Protocol::Tcp)?;

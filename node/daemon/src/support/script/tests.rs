@@ -153,6 +153,8 @@ async fn a_program_inherits_no_groups_or_environment() {
 #[tokio::test]
 async fn a_failed_start_reports_the_reason() {
     let folder = open_folder();
+    // If the script's user is root, a folder that everyone can write to would be refused first.
+    fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755)).unwrap();
     let path = folder.path().join("plain");
     fs::write(&path, "#!/bin/sh\nexit 0\n").unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
