@@ -5,12 +5,13 @@
 //! loaded machine with two cores. The benchmarks measure the real outages.
 
 use std::net::IpAddr;
+use std::os::unix::process::ExitStatusExt;
 use std::time::Duration;
 
 use leasehold_lab::cluster::{
     Cluster, FLOWS_INSTANCE, FLOWS_VIPS, Fault, Plan, SOON, instance, measure_fault,
 };
-use leasehold_lab::{Result, Returns, find_binary};
+use leasehold_lab::{Result, Returns, Signal, find_binary};
 use leasehold_tests::{INSTANCE, proven_ms, serving};
 
 /// The longest outage allowed. It is well above a ttl plus an election, even on a loaded machine.
@@ -65,6 +66,16 @@ fn a_minority_holds_nothing_and_a_majority_serves_again() -> Result<()> {
     observer.wait_for(vip, None, SOON)?;
     let seen = observer.stop()?;
     assert_eq!(seen.duplicates(vip, Returns::AtMost(1)), []);
+    Ok(())
+}
+
+/// Otherwise the daemon could wake up after the guard has released its leases.
+#[test]
+fn the_guard_kills_a_hung_daemon() -> Result<()> {
+    let (cluster, _) = serving()?;
+    let daemon = cluster.daemon(cluster.settled(INSTANCE)?)?;
+    assert_eq!(daemon.freeze_some(&[daemon.pid()])?, [daemon.pid()]);
+    assert_eq!(daemon.wait(SOON)?.signal(), Some(Signal::SIGKILL as i32));
     Ok(())
 }
 

@@ -48,6 +48,25 @@ fn a_cut_between_the_holder_and_the_leader_alone_moves_nothing() {
 }
 
 #[test]
+fn a_late_promise_buys_no_time() {
+    let Cluster { state, now: sent, .. } = Cluster::serving();
+    let deadline = |delay_ms| {
+        let start =
+            |node| Renewals::start((node, 1), &state, Timing::profile(Profile::Default), sent);
+        let (mut holder, mut voter) = (start(DS1).unwrap(), start(DS2).unwrap());
+        let renewal = holder.poll_renewal(true, sent).unwrap();
+        let promise = voter.handle_renewal(DS1, &renewal, sent).unwrap();
+        // The holder's own promise for a later renewal must not hide the voter's delay.
+        let arrival = sent.after(Duration::from_millis(delay_ms));
+        holder.poll_renewal(true, arrival);
+        holder.handle_promise(DS2, &promise, arrival);
+        holder.deadline()
+    };
+    assert!(deadline(0) > sent);
+    assert_eq!(deadline(300), deadline(0));
+}
+
+#[test]
 fn the_next_holder_opens_right_after_a_dead_holders_deadline() {
     let mut cluster = Cluster::serving();
     cluster.members.remove(&DS1);
