@@ -29,12 +29,16 @@ require_privileges() {
     exit 1
 }
 
-# Runs a command with /sys/fs/bpf mounted. systemd mounts it at boot; on other hosts it is unmounted again.
+# Runs a command with /sys/fs/bpf mounted. systemd mounts it at boot; on other hosts it is unmounted
+# again, unless another run keeps it busy with its open descriptor.
 with_bpf_file_system() (
     if ! mountpoint -q /sys/fs/bpf; then
         mount -t bpf bpf /sys/fs/bpf || exit
-        trap 'umount /sys/fs/bpf' EXIT
+        trap 'exec 9<&-; umount /sys/fs/bpf 2>/dev/null || true' EXIT
         trap 'exit 1' HUP INT TERM
     fi
-    "$@"
+    exec 9</sys/fs/bpf
+    "$@" 9<&-
+    # As the last command, the line above could replace this shell, and close the descriptor.
+    exit
 )
