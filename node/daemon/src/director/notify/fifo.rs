@@ -30,8 +30,8 @@ use crate::support::script::{self, Ended, Job, RunAs};
 use crate::support::wake;
 
 /// How long a new reader script waits for the previous reader script, if that script could not be
-/// killed at once.
-const GONE_WITHIN: Duration = Duration::from_secs(1);
+/// killed at once. A script that was still starting needs all the steps of its termination too.
+const GONE_WITHIN: Duration = script::TERMINATED_WITHIN.saturating_add(Duration::from_secs(1));
 
 /// The number of lines that are kept while the pipe is full, in addition to the pipe's own 64 KiB.
 pub(super) const BACKLOG: usize = 4096;

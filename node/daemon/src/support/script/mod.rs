@@ -46,6 +46,9 @@ const DEFAULT_USERS: [&str; 2] = ["keepalived_script", "nobody"];
 /// when that I/O ends.
 const GRACE: Duration = Duration::from_secs(1);
 
+/// The longest time from SIGTERM until a program is reaped or given up.
+pub(crate) const TERMINATED_WITHIN: Duration = GRACE.saturating_mul(2);
+
 /// A program to run, and how.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Job {
