@@ -250,6 +250,9 @@ fn watchdog(site: &mut GuestWithPeers) -> Result<()> {
     site.show("systemctl stop leasehold; sleep 10; systemctl start leasehold; sleep 10; sync")?;
     site.expect("cat /proc/sys/kernel/random/boot_id", &boot)?;
 
+    // Since Linux 6.12, ordinary processes keep a share of the processor beside a real-time loop.
+    let share = "/sys/kernel/debug/sched/fair_server/cpu0/runtime";
+    site.show(&format!("if [ -e {share} ]; then cat {share}; echo 0 > {share}; fi"))?;
     let mut reset = 0;
     let seen = site.judge("a hung kernel", TTL * 2, |site, _| {
         site.guest
@@ -278,6 +281,8 @@ fn replace(site: &mut GuestWithPeers) -> Result<()> {
 /// Replaces the deb by the RPM and back, with the same node. For the package's scripts, a
 /// reinstallation is an upgrade.
 fn rpm(site: &mut GuestWithPeers) -> Result<()> {
+    // Debian 13's rpm has a plugin that runs a package's scripts in an empty network namespace.
+    site.show("rm -f /usr/lib/rpm/macros.d/macros.transaction_unshare")?;
     site.judge("switch to the RPM", TTL / 2, |site, _| {
         site.show("dpkg --remove leasehold; sysctl net.ipv4.conf.all.arp_ignore=0")?;
         // rpm's database does not know Debian's /bin/sh.
