@@ -29,8 +29,15 @@ use crate::lease::Timing;
 ///    [`Command::AutoQuorum`], [`Command::CaughtUp`], [`Command::Yield`], a recovered cluster's
 ///    predecessor, transactions, unconfirmed changes, and events about forks;
 /// 10. [`Command::Forks`], [`Command::Overrule`], [`Command::ClientRecords`], checkpoints,
-///     alerts, migrations, spare votes, earlier predecessors, and outages that the new holder records.
-pub const FORMAT: u8 = 10;
+///     alerts, migrations, spare votes, earlier predecessors, and outages that the new holder records;
+/// 11. [`Command::Withdraw`], and common results of other tracked items than scripts.
+pub const FORMAT: u8 = 11;
+
+/// The first format with the common results of endpoints, processes and files.
+pub const ITEM_RESULTS: u8 = 11;
+
+/// The first format with [`Command::Withdraw`].
+pub(super) const WITHDRAWALS: u8 = 11;
 
 /// The first format in which a fork closes only what is contested.
 pub const VERDICTS: u8 = 10;
@@ -95,6 +102,8 @@ impl Command {
     #[must_use]
     pub fn format(&self) -> u8 {
         match self {
+            Self::Withdraw { .. } => WITHDRAWALS,
+            Self::Asked { command, .. } if let Self::Withdraw { .. } = &**command => WITHDRAWALS,
             Self::Forks(_) | Self::Overrule { .. } => VERDICTS,
             Self::Asked { command, .. } if let Self::Overrule { .. } = &**command => VERDICTS,
             Self::Migration(_) => MIGRATION,
@@ -189,6 +198,9 @@ impl State {
     /// The earliest format that holds this state.
     #[must_use]
     pub fn format(&self) -> u8 {
+        if self.common_results.iter().any(|(key, _)| !self.config.scripts.contains_key(key)) {
+            return ITEM_RESULTS;
+        }
         if self.forks.is_some() || self.predecessors().nth(1).is_some() {
             return VERDICTS;
         }
