@@ -4,6 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::{Config, Tracking, Weight};
 
+/// Separates kind and name in a key. A script's name may contain a space.
+const AFTER_KIND: &str = "\0";
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ItemKind {
     Script,
@@ -33,13 +36,22 @@ impl<'a> TrackedItem<'a> {
     /// Its name in reports and in the log. Earlier releases know only scripts, by their bare names.
     #[must_use]
     pub fn key(self) -> String {
-        if self.kind == ItemKind::Script { self.name.to_owned() } else { self.to_string() }
+        if self.kind == ItemKind::Script {
+            self.name.to_owned()
+        } else {
+            self.to_string().replacen(' ', AFTER_KIND, 1)
+        }
+    }
+
+    #[must_use]
+    pub fn is_key_of_script(key: &str) -> bool {
+        !key.contains(AFTER_KIND)
     }
 
     /// The item of `config` that has this [key](Self::key).
     #[must_use]
     pub fn find(config: &Config, key: &'a str) -> Option<Self> {
-        let (kind, name) = match key.split_once(' ') {
+        let (kind, name) = match key.split_once(AFTER_KIND) {
             _ if config.scripts.contains_key(key) => (ItemKind::Script, key),
             Some(("endpoint", name)) => (ItemKind::Endpoint, name),
             Some(("process", name)) => (ItemKind::Process, name),

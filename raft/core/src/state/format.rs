@@ -4,6 +4,7 @@
 //! So each daemon announces at startup the latest format that it reads. An entry is proposed only
 //! once all members read its format.
 
+use super::common_results::has_other_items;
 use super::config_format::{
     format_of, format_of_change, global_needs_format_10, has_shared, need_format_8, needs_format_9,
 };
@@ -116,6 +117,7 @@ impl Command {
             Self::Asked { command, .. } if let Self::Confirm { .. } = &**command => SAFE_CHANGES,
             Self::AutoQuorum | Self::CaughtUp { .. } | Self::Yield { .. } => LINEAGE,
             Self::Asked { command, .. } if **command == Self::AutoQuorum => LINEAGE,
+            Self::CommonResults { results, .. } if has_other_items(results) => ITEM_RESULTS,
             Self::Pause(_) | Self::CommonResults { .. } => LINEAGE,
             Self::Asked { command, .. } if let Self::Pause(_) = &**command => LINEAGE,
             Self::SpareVote(_) => SPARE_VOTE,
@@ -198,7 +200,7 @@ impl State {
     /// The earliest format that holds this state.
     #[must_use]
     pub fn format(&self) -> u8 {
-        if self.common_results.iter().any(|(key, _)| !self.config.scripts.contains_key(key)) {
+        if has_other_items(&self.common_results) {
             return ITEM_RESULTS;
         }
         if self.forks.is_some() || self.predecessors().nth(1).is_some() {

@@ -35,6 +35,13 @@ pub(crate) fn survey<'a>(
         let mut takeovers = Vec::new();
         for (director, candidacy) in &all {
             let listed = of_group(state, director, candidacy, slot, &all);
+            if slot.owner.is_none()
+                && slot.holder == Some(director.node)
+                && listed.iter().any(is_failed_item)
+            {
+                // The group stays on this holder if another member fails.
+                margin.add_group(&[]);
+            }
             takeovers.push((*director, takeover(candidacy, slot, &listed)));
             for condition in listed {
                 found.add(
@@ -63,6 +70,28 @@ pub(crate) fn survey<'a>(
     shares.values().for_each(|serving| margin.add_group(serving.get(1..).unwrap_or_default()));
     super::secrets::compare(directors, &mut found);
     crate::changes::migration::add_unserved(state, directors, &mut found);
+    add_members(state, directors, &holders, &mut found);
+    let needed =
+        directors.iter().filter(|voter| Director::is_needed_for_quorum(directors, voter.node));
+    let spare_voters =
+        if has_single_link(directors) { 0 } else { Director::spare_voters(directors) };
+    LeaderFindings {
+        is_armed: Director::are_armed(directors),
+        needed_voters: needed.map(|voter| voter.name.to_owned()).collect(),
+        conditions: found.into_list(),
+        spare_voters,
+        spare_directors: margin.certain,
+        unproven: margin.unproven(spare_voters),
+    }
+}
+
+/// Lists what concerns whole members. `holders` has each instance with its holder.
+fn add_members<'a>(
+    state: &State,
+    directors: &[Director<'a>],
+    holders: &BTreeSet<(NodeId, &str)>,
+    found: &mut Collector<'a>,
+) {
     let (config, vips) = (&state.config, OnceCell::new());
     for director in directors {
         let holds = |server: &VirtualServer| {
@@ -80,18 +109,10 @@ pub(crate) fn survey<'a>(
             found.add(Some(director.name), [], condition);
         }
     }
-    let needed =
-        directors.iter().filter(|voter| Director::is_needed_for_quorum(directors, voter.node));
-    let spare_voters =
-        if has_single_link(directors) { 0 } else { Director::spare_voters(directors) };
-    LeaderFindings {
-        is_armed: Director::are_armed(directors),
-        needed_voters: needed.map(|voter| voter.name.to_owned()).collect(),
-        conditions: found.into_list(),
-        spare_voters,
-        spare_directors: margin.certain,
-        unproven: margin.unproven(spare_voters),
-    }
+}
+
+fn is_failed_item(listed: &Condition) -> bool {
+    listed.code == Code::TrackingWarning && listed.severity > Severity::Notice
 }
 
 /// What clients can expect of a director if the holder fails. `listed` is from [`of_group`].

@@ -1,7 +1,9 @@
 //! Tells a broken service from a check that marks a role, such as a database's primary, by comparing
 //! the directors' results. docs/conditions.md has the rules.
 
-use leasehold_model::{Code, Condition, ItemKind, ItemResult, Notify, Severity, TrackedItem};
+use leasehold_model::{
+    Code, Condition, ItemKind, ItemResult, Notify, Severity, TrackedItem, Tracking,
+};
 use leasehold_raft_core::state::{CommonResults, ITEM_RESULTS, State};
 
 use crate::host::tracking::{LINK, weight};
@@ -79,36 +81,77 @@ impl GroupItems<'_> {
         if failure.subject == LINK || failed.iter().any(is_broken) {
             return Meaning::Fault;
         }
-        let own_roles = failed.iter().map(|reading| self.opposite_role(director, reading));
-        let is_tracked = |key: &&str| readings.iter().any(|reading| reading.key == *key);
-        match own_roles.collect::<Option<Vec<_>>>().filter(|roles| !roles.is_empty()) {
-            Some(roles) if is_weighted && roles.iter().all(is_tracked) => Meaning::HasOtherRole,
-            _ if self.slot.holder == Some(director.node) => Meaning::Fault,
-            Some(_) => Meaning::LacksRole,
-            // An earlier release may report a failed script without its result.
-            None if failed.is_empty() && failure.code != Code::ScriptFailed => Meaning::Fault,
-            None if self.spares_only_the_holder(failure.code) => Meaning::LacksRole,
-            None => Meaning::Fault,
+        let accepts_other_role = |failed: &&Reading<'_>| {
+            let role = self.opposite_role(director, failed);
+            let role = readings.iter().find(|reading| Some(reading.key) == role);
+            role.is_some_and(|role| self.are_tracked_apart(director, failed.item, role.item))
+        };
+        if is_weighted && !failed.is_empty() && failed.iter().all(accepts_other_role) {
+            return Meaning::HasOtherRole;
+        }
+        let has_opposites = !failed.is_empty()
+            && failed.iter().all(|reading| self.opposite_role(director, reading).is_some());
+        // An earlier release reports some failures without their results.
+        let is_known = !failed.is_empty() || self.state.common_format() < ITEM_RESULTS;
+        let may_be_holders_check = failure.code == Code::ScriptFailed || (is_weighted && is_known);
+        let is_role =
+            has_opposites || (may_be_holders_check && self.spares_only_the_holder(failure.code));
+        if is_role && self.slot.holder != Some(director.node) {
+            Meaning::LacksRole
+        } else {
+            Meaning::Fault
         }
     }
 
-    /// A file or a reversed item lowers the priority without failing. That is a fault once the result
-    /// differs from what the directors had in common.
+    /// A file or a reversed item lowers the priority without failing. That is a fault if the directors
+    /// have had the other result in common, and otherwise only a doubt.
     pub(super) fn lowered_priority(
         &self,
         director: &Director<'_>,
         own: &Candidacy,
     ) -> Option<Condition> {
         let better = || self.all.iter().filter(|(_, rival)| rival.rank.delta > own.rank.delta);
-        better().next()?;
-        let changed = self.readings(director).into_iter().find(|reading| {
-            let passes = reading.result.passes;
+        better().next().filter(|_| !own.has(Code::TrackingWarning))?;
+        let mut differing = self.readings(director).into_iter().filter(|reading| {
+            let other = Some(!reading.result.passes);
             reading.code.is_none()
-                && self.has_lost_common_result(reading)
-                && better().any(|(rival, _)| passes_on(rival, reading.key) == Some(!passes))
-        })?;
-        let why = format!("{} lowers the priority", changed.item);
-        (!own.has(Code::TrackingWarning)).then(|| Condition::new(Code::TrackingWarning, why))
+                && better().any(|(rival, _)| passes_on(rival, reading.key) == other)
+                && !self.is_tracked_both_ways(director, reading.item)
+        });
+        differing.find_map(|reading| {
+            let is_fault = self.has_lost_common_result(&reading);
+            let severity = if is_fault { Severity::Warning } else { Severity::Notice };
+            let found = Condition::new(
+                Code::TrackingWarning,
+                format!("{} lowers the priority", reading.item),
+            );
+            (is_fault || own.rank.delta < 0).then(|| found.with_severity(severity))
+        })
+    }
+
+    /// Whether some instance, such as the writer's, tracks only one of the two items.
+    fn are_tracked_apart(
+        &self,
+        director: &Director<'_>,
+        first: TrackedItem<'_>,
+        second: TrackedItem<'_>,
+    ) -> bool {
+        self.all_tracking(director)
+            .any(|own| first.entry_in(&own).is_some() != second.entry_in(&own).is_some())
+    }
+
+    /// Whether one instance wants the item to pass, and another wants it to fail.
+    fn is_tracked_both_ways(&self, director: &Director<'_>, item: TrackedItem<'_>) -> bool {
+        let entries = || self.all_tracking(director).filter_map(|own| item.entry_in(&own));
+        item.kind != ItemKind::File
+            && entries().any(|entry| entry.reverse)
+            && entries().any(|entry| !entry.reverse)
+    }
+
+    fn all_tracking(&self, director: &Director<'_>) -> impl Iterator<Item = Tracking> {
+        let config = &self.state.config;
+        let of_instances = config.instances.values().map(|own| own.tracking_at(director.name));
+        of_instances.chain(config.sync_groups.values().map(|own| own.tracking_at(director.name)))
     }
 
     fn readings<'b>(&self, director: &Director<'b>) -> Vec<Reading<'b>> {

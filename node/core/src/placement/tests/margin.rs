@@ -15,6 +15,9 @@ const SURVIVES: &str = "OK: 1 of 1 instances served; survives 1 more failure";
 const NO_MARGIN: &str = "OK: 1 of 1 instances served; one more failure can cause an outage";
 const DEGRADED: &str = "DEGRADED: 1 of 1 instances served; one more failure can cause an outage";
 
+const WRITER: &str = "[instance.writer]\nvirtual_router_id = 2\ninterface = 'eth0'\n\
+                      virtual_ipaddress = ['10.0.0.2/24']\ntrack_script.b = 0";
+
 /// ds1 holds `web`.
 fn site(tracking: &str) -> World {
     let text = format!(
@@ -94,7 +97,10 @@ fn a_service_that_was_dead_from_the_start_is_no_role() {
         ("process", "", ["a", ""], DEGRADED),
         ("process", "notify_master = '/start'", ["a", ""], NO_MARGIN),
         ("script", "", ["a", ""], NO_MARGIN),
+        ("file", "", ["a", ""], NO_MARGIN),
         ("script", "", ["", ""], DEGRADED),
+        ("process", "preempt = false", ["", "a"], DEGRADED),
+        ("script", "track_script.b = -60", ["a", "b"], DEGRADED),
         ("script", "track_script.b = 5", ["b", "b"], DEGRADED),
     ] {
         let mut world = site(&format!("track_{kind}.a = -60\n{more}"));
@@ -104,7 +110,7 @@ fn a_service_that_was_dead_from_the_start_is_no_role() {
 
 #[test]
 fn a_readers_vip_accepts_either_role() {
-    let mut world = site("track_script = { a = 10, b = 5 }");
+    let mut world = site(&format!("track_script = {{ a = 10, b = 5 }}\n{WRITER}"));
     assert_eq!(headline(&mut world, "script", &["a", "b"]), SURVIVES);
     assert_eq!(headline(&mut world, "script", &["a", ""]), DEGRADED);
     headline(&mut world, "script", &["ab", "ab"]);
@@ -152,4 +158,11 @@ fn the_only_link_between_the_other_voters_may_not_fail() {
     assert_eq!(health(&mut world).headline, SURVIVES);
     world.report(2).unreached_voters.insert(NodeId(3));
     assert_eq!(health(&mut world).headline, NO_MARGIN);
+}
+
+#[test]
+fn a_reversed_check_of_the_writers_role_is_no_fault_on_the_primary() {
+    let mut world = site(&format!("track_script.b = {{ weight = 50, reverse = true }}\n{WRITER}"));
+    world.members[2].2 = Role::Director;
+    assert_eq!(headline(&mut world, "script", &["", "", "b"]), SURVIVES);
 }

@@ -25,12 +25,13 @@ impl Failback {
     }
 
     pub(super) fn update(&mut self, view: &View<'_>, now: BootNanos) {
-        if view.arbiter == ArbiterStatus::Absent || !view.is_in_pair() {
-            *self = Self { excused_until: now.after(CAUGHT_UP_WITHIN), ..Self::default() };
-            return;
+        if view.arbiter == ArbiterStatus::Absent {
+            self.failed_at = None;
         }
         self.armed_since = view.state.is_armed().then_some(self.armed_since.unwrap_or(now));
-        if self.armed_since.is_some() {
+        if view.arbiter == ArbiterStatus::Absent || !view.is_in_pair() {
+            self.excused_until = now.after(CAUGHT_UP_WITHIN);
+        } else if self.armed_since.is_some() {
             self.excused_until = now;
         }
         if view.has_peer_failed {

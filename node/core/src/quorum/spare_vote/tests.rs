@@ -211,6 +211,7 @@ fn a_failback_waits_for_an_armed_minute_but_not_for_ever_and_not_after_a_clean_s
         (vec![(0, failed(&armed)), (1, steady), (50, failed(&armed)), (51, steady)], Some(110)),
         (vec![(0, failed(&unarmed)), (11, back)], Some(129)),
         (vec![(0, failed(&stopped)), (30, failed(&unarmed)), (31, back)], None),
+        (vec![(0, failed(&unarmed)), (11, view(&stopped)), (20, steady)], Some(79)),
         (vec![(0, without_arbiter)], None),
     ] {
         let mut keeper = SpareKeeper::default();
