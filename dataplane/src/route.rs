@@ -18,10 +18,11 @@ use netlink_packet_route::route::{
 };
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
+use rtnetlink::Handle;
 
 use crate::DataplaneError;
 use crate::links::{self, Link};
-use crate::netlink::{Handle, connect, dump};
+use crate::netlink::{connect, dump};
 
 /// Our routing protocol number. `rtnetlink.h` and iproute2's `rt_protos` assign 0 to 18, 42, 99 and
 /// 186 to 192 to others, and the kernel does not interpret numbers from 4 up.
@@ -68,8 +69,7 @@ impl Routes {
             let request = RouteNetlinkMessage::GetRoute(wanted);
             let routes = dump(&self.handle, request, "routes", |message| {
                 let RouteNetlinkMessage::NewRoute(message) = message else { return None };
-                let is_ours = u8::from(message.header.protocol) == PROTOCOL;
-                route(&message, family, &names).filter(|_| is_ours)
+                route(&message, family, &names)
             });
             found.routes.extend(routes.await?);
             let mut wanted = RuleMessage::default();
@@ -77,8 +77,7 @@ impl Routes {
             let request = RouteNetlinkMessage::GetRule(wanted);
             let rules = dump(&self.handle, request, "rules", |message| {
                 let RouteNetlinkMessage::NewRule(message) = message else { return None };
-                let ours = RuleAttribute::Protocol(RouteProtocol::Other(PROTOCOL));
-                rule(&message, family).filter(|_| message.attributes.contains(&ours))
+                rule(&message, family)
             });
             found.rules.extend(rules.await?);
         }
@@ -231,8 +230,8 @@ fn route_message(
     Ok(message)
 }
 
-/// Parses a route, or returns `None` if no instance could have one of its kind.
-pub(crate) fn route(
+/// Parses a route, or returns `None` if it is not ours.
+fn route(
     message: &RouteMessage,
     family: Family,
     names: &BTreeMap<u32, String>,
@@ -241,6 +240,9 @@ pub(crate) fn route(
     let kinds =
         [RouteKind::Unicast, RouteKind::Blackhole, RouteKind::Unreachable, RouteKind::Prohibit];
     let kind = kinds.into_iter().find(|kind| kind_number(*kind) == header.kind)?;
+    if u8::from(header.protocol) != PROTOCOL {
+        return None;
+    }
     let mut found = KernelRoute {
         family,
         to: None,
@@ -325,10 +327,11 @@ fn rule_message(rule: &KernelRule) -> RuleMessage {
     message
 }
 
-/// Parses a rule, or returns `None` if it names no table.
-pub(crate) fn rule(message: &RuleMessage, family: Family) -> Option<KernelRule> {
+/// Parses a rule, or returns `None` if it is not ours.
+fn rule(message: &RuleMessage, family: Family) -> Option<KernelRule> {
     let header = &message.header;
-    if header.action != RuleAction::ToTable {
+    let ours = RuleAttribute::Protocol(RouteProtocol::Other(PROTOCOL));
+    if !message.attributes.contains(&ours) || header.action != RuleAction::ToTable {
         return None;
     }
     let mut found = KernelRule {

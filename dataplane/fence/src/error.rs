@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use aya::maps::MapError;
 use aya::pin::PinError;
+use aya::programs::ProgramError;
+use aya::programs::links::LinkError;
 
 use crate::{Capability, MissingCapabilities};
 
@@ -155,3 +157,9 @@ pub(crate) fn pin_error(error: PinError) -> io::Error {
         }
     }
 }
+
+pub(crate) type AnyError = Box<dyn std::error::Error + Send + Sync>;
+
+// Compile-time checks, so that a change of aya's error types fails in one place.
+const _: fn(ProgramError) -> AnyError = |error| error.into();
+const _: fn(LinkError) -> AnyError = |error| error.into();

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AttachmentStatus, ClientView, Code, Condition, ConditionCause, Conditions, Connectivity, Down,
-    ForeignRouter, ItemResult, MemberReport, NodeId, Revision, Severity, Tag,
+    ForeignRouter, MemberReport, NodeId, Revision, ScriptResult, Severity, Tag,
 };
 
 /// A reason for each instance.
@@ -55,11 +55,8 @@ pub(crate) struct EncodedReport {
     secret_fingerprint: Option<u64>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     unreached_voters: BTreeSet<NodeId>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    delays_failback: bool,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    #[serde(rename = "scripts")]
-    items: BTreeMap<String, ItemResult>,
+    scripts: BTreeMap<String, ScriptResult>,
     stopping: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<String>,
@@ -96,8 +93,7 @@ impl From<MemberReport> for EncodedReport {
             avoids_leading: report.avoids_leading,
             secret_fingerprint: report.secret_fingerprint,
             unreached_voters: report.unreached_voters,
-            delays_failback: report.delays_failback,
-            items: report.items,
+            scripts: report.scripts,
             stopping: report.stopping,
             version: report.version,
             ..Self::default()
@@ -145,8 +141,7 @@ impl From<EncodedReport> for MemberReport {
             avoids_leading: encoded.avoids_leading,
             secret_fingerprint: encoded.secret_fingerprint,
             unreached_voters: encoded.unreached_voters,
-            delays_failback: encoded.delays_failback,
-            items: encoded.items,
+            scripts: encoded.scripts,
             stopping: encoded.stopping,
             version: encoded.version,
         }

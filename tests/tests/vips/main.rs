@@ -4,7 +4,6 @@
 mod added_vips;
 mod address_lifetime;
 mod busy;
-mod by_hand;
 mod close;
 mod coexistence;
 mod connectivity;

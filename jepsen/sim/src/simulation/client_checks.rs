@@ -73,7 +73,7 @@ impl Simulation {
         self.wait(seconds * SECOND)
     }
 
-    pub(super) fn holder_of(&self, last: u8) -> usize {
+    fn holder_of(&self, last: u8) -> usize {
         self.site.world.lock().answerers(address(last)).pop().unwrap_or(0)
     }
 }

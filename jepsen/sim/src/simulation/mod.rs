@@ -9,7 +9,6 @@ mod faults;
 mod forks;
 mod healing;
 mod histories;
-mod margin;
 mod members;
 mod placement;
 mod remedies;

@@ -29,7 +29,6 @@ mod forecast;
 mod pin;
 mod placer;
 mod rank;
-mod ready;
 mod shares;
 pub mod timers;
 mod wait;
@@ -60,7 +59,6 @@ pub(crate) use forecast::{FORECAST_ROUNDS, Forecast, ForetoldMove};
 pub use pin::{Pin, PinOutcome};
 pub use placer::Placer;
 pub(crate) use rank::Rank;
-pub(crate) use ready::ready_successors;
 
 /// A member and its latest report.
 #[derive(Clone, Copy, Debug)]

@@ -46,7 +46,6 @@ impl Command {
             | Self::Admit { .. }
             | Self::Enrol { .. }
             | Self::Remove { .. }
-            | Self::Withdraw { .. }
             | Self::Override { .. }
             | Self::OwnRealServers { .. }
             | Self::Asked { .. }

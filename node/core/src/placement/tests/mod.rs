@@ -6,7 +6,6 @@ mod conditions;
 mod connectivity;
 mod generate;
 mod maintenance;
-mod margin;
 mod one_answerer;
 mod settle;
 mod wait;

@@ -16,7 +16,6 @@ mod format;
 mod history;
 mod journal;
 mod lineage;
-mod members;
 mod overrides;
 mod quorum;
 mod recover;
