@@ -18,9 +18,8 @@ use netlink_packet_route::address::{
 };
 use netlink_packet_route::link::LinkMessage;
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
-use rtnetlink::Handle;
 
-use crate::netlink::{connect, dump};
+use crate::netlink::{Handle, connect, dump};
 use crate::netlink_batch::{BATCH_MAX, BatchSocket};
 use crate::prefix_route::{self, PrefixRoute};
 use crate::{DataplaneError, links};

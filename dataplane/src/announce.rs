@@ -13,10 +13,8 @@ use nix::errno::Errno;
 use nix::ifaddrs::getifaddrs;
 use nix::sys::socket::{AddressFamily, LinkAddr, MsgFlags, SockFlag, SockType, sendto, socket};
 
-use rtnetlink::Handle;
-
 use crate::link_socket::sys::address_of;
-use crate::{DataplaneError, links, sysctl};
+use crate::{DataplaneError, Handle, links, sysctl};
 
 /// How many times to wait for space in a full device queue before giving up on unsent frames.
 const MAX_WAITS: u32 = 20;

@@ -7,9 +7,8 @@ use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::link::{InfoKind, LinkAttribute, LinkFlags, LinkInfo, LinkMessage};
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
-use rtnetlink::Handle;
 
-use crate::netlink::dump;
+use crate::netlink::{Handle, dump};
 use crate::plan::Macvlan;
 use crate::{DataplaneError, macvlan};
 
@@ -64,7 +63,7 @@ pub async fn list(handle: &Handle) -> Result<BTreeMap<String, Link>, DataplaneEr
     Ok(read(handle).await?.iter().filter_map(link).collect())
 }
 
-/// Every interface of this network namespace, as raw netlink messages.
+/// Every interface of this network namespace, with the attributes that `netlink_decode` keeps.
 pub(crate) async fn read(handle: &Handle) -> Result<Vec<LinkMessage>, DataplaneError> {
     let request = RouteNetlinkMessage::GetLink(LinkMessage::default());
     let pick = |message| {

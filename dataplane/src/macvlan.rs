@@ -9,10 +9,10 @@ use std::io;
 
 use leasehold_dataplane_core::plan::Macvlan;
 use netlink_packet_route::link::{LinkAttribute, LinkMessage, MacVlanMode};
-use rtnetlink::{Handle, LinkMacVlan, LinkUnspec};
+use rtnetlink::{LinkMacVlan, LinkUnspec};
 
 use crate::route::PROTOCOL;
-use crate::{DataplaneError, links, sysctl};
+use crate::{DataplaneError, Handle, links, sysctl};
 
 /// Our `IFLA_GROUP`. The kernel sets the group when it creates the link, and never interprets it.
 pub(crate) const GROUP: u32 = PROTOCOL as u32;

@@ -8,6 +8,8 @@ use netlink_packet_core::{NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
 use netlink_packet_route::RouteNetlinkMessage;
 use netlink_sys::protocols::NETLINK_ROUTE;
 use netlink_sys::{Socket, SocketAddr};
+use nix::net::if_::if_indextoname;
+use rustix::io::Errno;
 use rustix::net::netdevice::index_to_name;
 
 /// The most requests in a batch. The socket's buffer must hold an error for each.
@@ -26,7 +28,11 @@ impl BatchSocket {
     }
 
     pub(crate) fn name_of(&self, index: u32) -> Option<String> {
-        index_to_name(&self.0, index).ok()
+        match index_to_name(&self.0, index) {
+            // The name is not UTF-8.
+            Err(Errno::ILSEQ) => Some(if_indextoname(index).ok()?.to_string_lossy().into_owned()),
+            name => name.ok(),
+        }
     }
 
     /// Sends up to [`BATCH_MAX`] requests, each with its flags, under the sequence numbers from

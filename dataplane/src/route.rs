@@ -18,11 +18,10 @@ use netlink_packet_route::route::{
 };
 use netlink_packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
 use netlink_packet_route::{AddressFamily, RouteNetlinkMessage};
-use rtnetlink::Handle;
 
 use crate::DataplaneError;
 use crate::links::{self, Link};
-use crate::netlink::{connect, dump};
+use crate::netlink::{Handle, connect, dump};
 
 /// Our routing protocol number. `rtnetlink.h` and iproute2's `rt_protos` assign 0 to 18, 42, 99 and
 /// 186 to 192 to others, and the kernel does not interpret numbers from 4 up.
@@ -69,7 +68,8 @@ impl Routes {
             let request = RouteNetlinkMessage::GetRoute(wanted);
             let routes = dump(&self.handle, request, "routes", |message| {
                 let RouteNetlinkMessage::NewRoute(message) = message else { return None };
-                route(&message, family, &names)
+                let is_ours = u8::from(message.header.protocol) == PROTOCOL;
+                route(&message, family, &names).filter(|_| is_ours)
             });
             found.routes.extend(routes.await?);
             let mut wanted = RuleMessage::default();
@@ -77,7 +77,8 @@ impl Routes {
             let request = RouteNetlinkMessage::GetRule(wanted);
             let rules = dump(&self.handle, request, "rules", |message| {
                 let RouteNetlinkMessage::NewRule(message) = message else { return None };
-                rule(&message, family)
+                let ours = RuleAttribute::Protocol(RouteProtocol::Other(PROTOCOL));
+                rule(&message, family).filter(|_| message.attributes.contains(&ours))
             });
             found.rules.extend(rules.await?);
         }
@@ -230,8 +231,8 @@ fn route_message(
     Ok(message)
 }
 
-/// Parses a route, or returns `None` if it is not ours.
-fn route(
+/// Parses a route, or returns `None` if no instance could have one of its kind.
+pub(crate) fn route(
     message: &RouteMessage,
     family: Family,
     names: &BTreeMap<u32, String>,
@@ -240,9 +241,6 @@ fn route(
     let kinds =
         [RouteKind::Unicast, RouteKind::Blackhole, RouteKind::Unreachable, RouteKind::Prohibit];
     let kind = kinds.into_iter().find(|kind| kind_number(*kind) == header.kind)?;
-    if u8::from(header.protocol) != PROTOCOL {
-        return None;
-    }
     let mut found = KernelRoute {
         family,
         to: None,
@@ -327,11 +325,10 @@ fn rule_message(rule: &KernelRule) -> RuleMessage {
     message
 }
 
-/// Parses a rule, or returns `None` if it is not ours.
-fn rule(message: &RuleMessage, family: Family) -> Option<KernelRule> {
+/// Parses a rule, or returns `None` if it names no table.
+pub(crate) fn rule(message: &RuleMessage, family: Family) -> Option<KernelRule> {
     let header = &message.header;
-    let ours = RuleAttribute::Protocol(RouteProtocol::Other(PROTOCOL));
-    if !message.attributes.contains(&ours) || header.action != RuleAction::ToTable {
+    if header.action != RuleAction::ToTable {
         return None;
     }
     let mut found = KernelRule {

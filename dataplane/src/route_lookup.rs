@@ -10,10 +10,9 @@ use netlink_packet_route::RouteNetlinkMessage;
 use netlink_packet_route::route::{RouteAttribute, RouteFlags, RouteMessage, RouteType};
 use netlink_packet_route::rule::{RuleAttribute, RuleMessage};
 use nix::net::if_::if_indextoname;
-use rtnetlink::Handle;
 
 use crate::DataplaneError;
-use crate::netlink::dump;
+use crate::netlink::{Handle, dump};
 use crate::route::{PROTOCOL, gateway, number};
 
 /// The route that a packet to `to` would take. `None` if `to` is unreachable. `from` must be an

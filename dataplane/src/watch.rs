@@ -16,6 +16,7 @@ use socket2::{SockFilter, SockRef};
 
 use crate::DataplaneError;
 use crate::address::{RENEWAL_SEQUENCE, bound};
+use crate::netlink_decode::Trimmed;
 use crate::socket_filter::{ACCEPT, DROP, unless, word_at};
 
 /// A change in the kernel's network state.
@@ -117,10 +118,10 @@ fn event(message: &[u8]) -> Option<Event> {
     if QDISCS_AND_FILTERS.contains(&kind) {
         return Some(Event::Filters);
     }
-    let Ok(parsed) = NetlinkMessage::<RouteNetlinkMessage>::deserialize(message) else {
+    let Ok(parsed) = NetlinkMessage::<Trimmed>::deserialize(message) else {
         return Some(Event::Resync);
     };
-    let NetlinkPayload::InnerMessage(inner) = parsed.payload else { return None };
+    let NetlinkPayload::InnerMessage(Trimmed(inner)) = parsed.payload else { return None };
     if let RouteNetlinkMessage::NewLink(link) | RouteNetlinkMessage::DelLink(link) = &inner {
         return crate::links::link(link).map(|(name, _)| Event::Link { name });
     }

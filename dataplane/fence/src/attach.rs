@@ -6,24 +6,19 @@
 //! same packets.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use aya::Ebpf;
-use aya::programs::links::{FdLink, LinkOrder};
-use aya::programs::tc::{NlOptions, SchedClassifierLink, TcAttachOptions, TcHandle};
-use aya::programs::{ProgramError, SchedClassifier, TcAttachType, tc};
+use aya::programs::{ProgramError, SchedClassifier};
 
-use crate::error::{AnyError, os_error, pin_error};
-use crate::filters::{self, Filter};
+use crate::filters::{self, Filter, PRIORITY};
 use crate::interfaces::{self, Interface};
 use crate::layout::{DEADLINES, LINKS};
 use crate::position::{Inspection, Position, Side, position};
 use crate::qdiscs::{self, OWN_ROOT};
 use crate::{FenceError, maps, pins, program_pins, sys};
-
-/// The highest priority: an earlier filter that accepts a packet would bypass the fence.
-const PRIORITY: u16 = 1;
 
 /// Cilium and others replace the filter with this handle, or add it in first place if there is
 /// none. So [`SPACER`], which does nothing, has this handle and runs after the fence.
@@ -137,37 +132,34 @@ impl Programs {
     }
 
     fn attach_tcx(&mut self, interface: &Interface, side: Side) -> Result<(), FenceError> {
-        let failed = |error: AnyError| FenceError::attach(&interface.name, error);
         let pin = self.pin(interface, side);
         let next = pin.with_file_name(format!("{}_next", interface.index));
 
         let program = program_mut(&mut self.object, side.program(interface));
         let attach = |program: &mut SchedClassifier| -> Result<_, ProgramError> {
-            let options = TcAttachOptions::TcxOrder(LinkOrder::first());
-            let id = program.attach_with_options(&interface.name, side.attach_type(), options)?;
-            program.take_link(id)
+            let link = sys::tcx_attach(program.fd()?.as_fd(), interface.index, side);
+            link.map_err(|errno| ProgramError::IOError(errno.into()))
         };
         let link = match attach(program) {
             // tcx cannot attach a program twice, or move it. Detaching first would leave a gap in
             // the fence, so load a second copy of the program.
-            Err(error) if os_error(&error) == Some(libc::EEXIST) => {
+            Err(ProgramError::IOError(error)) if error.raw_os_error() == Some(libc::EEXIST) => {
                 program.unload().and_then(|()| program.load()).and_then(|()| attach(program))
             }
             // An earlier attempt unloaded the program, and then failed to load it again.
             Err(ProgramError::NotLoaded) => program.load().and_then(|()| attach(program)),
             link => link,
         };
-        let link = link.map_err(|error| failed(error.into()))?;
+        let link = link.map_err(|error| FenceError::attach(&interface.name, error))?;
         program_pins::pin(program, &self.layout)?;
-        let link = FdLink::try_from(link).map_err(|error| failed(error.into()))?;
 
         // Pin under a temporary name and then rename, so that the old link is detached only when
         // the new link replaces it. An old link may exist if it ran behind another program, or if
         // it belongs to an older version or a deleted interface.
         let moved = fs::create_dir_all(&self.links)
             .and_then(|()| pins::gone(fs::remove_file(&next)))
-            .and_then(|()| link.pin(&next).map_err(pin_error))
-            .and_then(|_| fs::rename(&next, &pin));
+            .and_then(|()| sys::pin(link.as_fd(), &next).map_err(io::Error::from))
+            .and_then(|()| fs::rename(&next, &pin));
         moved.map_err(|source| FenceError::Pin { action: "write", path: pin, source })
     }
 
@@ -222,13 +214,8 @@ impl Programs {
     ) -> Result<(), FenceError> {
         let program = program_mut(&mut self.object, name);
         program_pins::pin(program, &self.layout)?;
-        let options = NlOptions { priority: PRIORITY, handle: handle.into(), classid: None };
-        let options = TcAttachOptions::Netlink(options);
-        program
-            .attach_with_options(&interface.name, TcAttachType::Custom(parent), options)
-            .and_then(|id| program.take_link(id))
-            // aya would detach the filter when its link is dropped.
-            .map(std::mem::forget)
+        let program = program.fd().map_err(FenceError::load)?.as_fd();
+        filters::add(interface.index, parent, handle, name, program)
             .map_err(|error| FenceError::attach(&interface.name, error))
     }
 
@@ -258,8 +245,8 @@ fn prepare_qdisc(
     interface: &Interface,
     side: Side,
 ) -> Result<u32, FenceError> {
-    if let Err(error) = tc::qdisc_add_clsact(&interface.name)
-        && os_error(&error) != Some(libc::EEXIST)
+    if let Err(error) = qdiscs::add_clsact(interface.index)
+        && error.raw_os_error() != Some(libc::EEXIST)
     {
         return Err(FenceError::attach(&interface.name, error));
     }
@@ -339,16 +326,8 @@ fn own_filters(
 
 fn detach_filters(interface: &Interface, filters: &[Filter]) -> Result<(), FenceError> {
     for filter in filters {
-        SchedClassifierLink::attached(
-            &interface.name,
-            TcAttachType::Custom(filter.parent),
-            filter.priority,
-            TcHandle::from(filter.handle),
-            None,
-        )
-        .map_err(|error| FenceError::attach(&interface.name, error))
-        // Dropping the link detaches the filter.
-        .map(drop)?;
+        // The filter or its qdisc may be gone already. One that stays only fences twice.
+        drop(filters::delete(interface.index, filter));
     }
     let failed = |error| FenceError::attach(&interface.name, error);
     if filters.iter().any(|filter| filter.parent == OWN_ROOT)

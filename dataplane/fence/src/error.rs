@@ -5,8 +5,6 @@ use std::path::PathBuf;
 
 use aya::maps::MapError;
 use aya::pin::PinError;
-use aya::programs::ProgramError;
-use aya::programs::links::LinkError;
 
 use crate::{Capability, MissingCapabilities};
 
@@ -157,9 +155,3 @@ pub(crate) fn pin_error(error: PinError) -> io::Error {
         }
     }
 }
-
-pub(crate) type AnyError = Box<dyn std::error::Error + Send + Sync>;
-
-// Compile-time checks, so that a change of aya's error types fails in one place.
-const _: fn(ProgramError) -> AnyError = |error| error.into();
-const _: fn(LinkError) -> AnyError = |error| error.into();

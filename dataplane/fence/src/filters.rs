@@ -1,12 +1,14 @@
-//! Lists the BPF filters on a qdisc.
+//! Lists, adds and deletes the BPF filters on a qdisc, for kernels without tcx.
 //!
-//! Kernels before 6.6 have no tcx, and there aya can attach filters but not list them. So this
-//! module sends `RTM_GETTFILTER` itself, for one parent, and reads each filter's program ID,
-//! priority and handle.
+//! aya cannot list filters, and finds an interface only by a name in UTF-8.
 
 use std::io;
+use std::os::fd::{AsRawFd, BorrowedFd};
 
-use crate::netlink::{attribute, dump, u32_at};
+use crate::netlink::{CREATE_NEW, attribute, change, dump, encode, u32_at};
+
+/// The highest priority: an earlier filter that accepts a packet would bypass the fence.
+pub(crate) const PRIORITY: u16 = 1;
 
 /// A filter of kind `bpf`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +25,12 @@ const RTM_NEWTFILTER: u16 = 44;
 pub(crate) const TCA_KIND: u16 = 1;
 pub(crate) const TCA_OPTIONS: u16 = 2;
 const TCA_CHAIN: u16 = 11;
+const TCA_BPF_FD: u16 = 6;
+const TCA_BPF_NAME: u16 = 7;
+const TCA_BPF_FLAGS: u16 = 8;
 const TCA_BPF_ID: u16 = 11;
+const TCA_BPF_FLAG_ACT_DIRECT: u32 = 1;
+const ETH_P_ALL: u16 = 3;
 
 /// The filters of `parent`, in execution order. Empty if there is no such qdisc.
 pub(crate) fn list(ifindex: u32, parent: u32) -> io::Result<Vec<Filter>> {
@@ -35,6 +42,38 @@ pub(crate) fn list(ifindex: u32, parent: u32) -> io::Result<Vec<Filter>> {
         Ok(())
     })?;
     Ok(filters)
+}
+
+/// Adds a filter of [`PRIORITY`], whose program gives the verdict. Fails if `handle` is taken.
+pub(crate) fn add(
+    ifindex: u32,
+    parent: u32,
+    handle: u32,
+    name: &str,
+    program: BorrowedFd<'_>,
+) -> io::Result<()> {
+    let options = [
+        encode(TCA_BPF_FD, &program.as_raw_fd().to_ne_bytes()),
+        encode(TCA_BPF_NAME, format!("{name}\0").as_bytes()),
+        encode(TCA_BPF_FLAGS, &TCA_BPF_FLAG_ACT_DIRECT.to_ne_bytes()),
+    ];
+    let body = [
+        filter_request(ifindex, handle, parent, PRIORITY),
+        encode(TCA_KIND, b"bpf\0"),
+        encode(TCA_OPTIONS, &options.concat()),
+    ];
+    change(RTM_NEWTFILTER, CREATE_NEW, &body.concat())
+}
+
+pub(crate) fn delete(ifindex: u32, filter: &Filter) -> io::Result<()> {
+    let body = filter_request(ifindex, filter.handle, filter.parent, filter.priority);
+    change(libc::RTM_DELTFILTER, 0, &body)
+}
+
+/// A [`request`] about one filter for all protocols.
+fn filter_request(ifindex: u32, handle: u32, parent: u32, priority: u16) -> Vec<u8> {
+    let info = (u32::from(priority) << 16) | u32::from(ETH_P_ALL.to_be());
+    [0, ifindex, handle, parent, info].map(u32::to_ne_bytes).concat()
 }
 
 /// A `struct tcmsg`: family and padding, interface, handle, parent, info.
@@ -62,7 +101,7 @@ fn filter(body: &[u8], parent: u32) -> io::Result<Option<Filter>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::netlink::{HEADER, NLMSG_DONE, encode, parse};
+    use crate::netlink::{HEADER, NLMSG_DONE, parse};
     use crate::qdiscs::INGRESS;
 
     fn answer(kind: u16, body: &[u8]) -> Vec<u8> {

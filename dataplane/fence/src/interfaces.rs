@@ -20,6 +20,7 @@ const BRIDGE_CALLS_FIREWALL: [u16; 2] = [36, 37];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Interface {
+    /// U+FFFD stands for what is not UTF-8, so give the kernel the index instead.
     pub(crate) name: String,
     pub(crate) index: u32,
     pub(crate) ethernet: bool,

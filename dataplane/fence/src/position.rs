@@ -121,7 +121,8 @@ impl Inspection {
                 let by_id = || {
                     SchedClassifier::query_tcx(&interface.name, side.attach_type())
                         .map(|(_, infos)| infos)
-                        .unwrap_or_default()
+                        // aya does not find an interface whose name is not UTF-8.
+                        .unwrap_or_else(|_| loaded_programs().flatten().collect())
                 };
                 Ok(self.describe(&ids, by_id))
             }

@@ -71,6 +71,13 @@ pub(crate) fn list() -> io::Result<BTreeMap<u32, Qdiscs>> {
     Ok(all)
 }
 
+/// Fails with `EEXIST` if the interface has a `clsact` or an `ingress` qdisc.
+pub(crate) fn add_clsact(ifindex: u32) -> io::Result<()> {
+    const HANDLE: u32 = 0xffff_0000;
+    let body = [request(ifindex, HANDLE, TC_H_CLSACT), encode(TCA_KIND, b"clsact\0")];
+    change(libc::RTM_NEWQDISC, CREATE_NEW, &body.concat())
+}
+
 /// Adds a root qdisc without classes, which limits nothing. The kernel lets it replace only the
 /// default qdisc.
 pub(crate) fn add_root(ifindex: u32) -> io::Result<()> {

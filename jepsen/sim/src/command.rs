@@ -84,7 +84,7 @@ impl Args {
 }
 
 /// The events that a run with `--members` or `--arbiter` counts in its summary.
-const SHOWN: [&str; 24] = [
+const SHOWN: [&str; 26] = [
     "armed",
     "checks_failed",
     "copied",
@@ -96,6 +96,8 @@ const SHOWN: [&str; 24] = [
     "log_purged",
     "majority_served",
     "majority_without_vote",
+    "margin_denied",
+    "margin_held",
     "overruled",
     "recovered",
     "rejoined",

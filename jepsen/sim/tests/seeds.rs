@@ -248,3 +248,13 @@ fn an_arbiter_that_names_two_winners_is_found_identically_in_two_runs() {
     assert!(!first.status.success() && is_found, "{}", text(&first));
     assert_eq!(hash(&first), hash(&again));
 }
+
+#[test]
+fn a_promised_margin_holds() {
+    for (seeds, shape) in [(3, &["--directors=2", "--witness"][..]), (1, &["--arbiter"])] {
+        let options = [&["--members", "--act=margin", "--hours=0.1"], shape].concat();
+        let run = simulate_normal(2, seeds, &options);
+        let has_both = count(&run, "margin_held") > 0 && count(&run, "margin_denied") > 0;
+        assert!(run.status.success() && has_both, "{}", text(&run));
+    }
+}

@@ -48,8 +48,11 @@ pub(crate) async fn commit(
 /// Logs a proposed change. That of a lease is logged once for each instance of its group.
 fn log(state: &State, change: &Command) {
     if let Command::CommonResults { results, .. } = change {
-        for (script, _) in results.iter().filter(|(_, passes)| *passes) {
-            tracing::info!(%script, "the script passes on a holder and a standby");
+        let passing = results.iter().filter(|(_, passes)| *passes);
+        for item in
+            passing.filter_map(|(key, _)| leasehold_model::TrackedItem::find(&state.config, key))
+        {
+            tracing::info!(%item, "the tracked item passes on a holder and a standby");
         }
     }
     let name = |node: &NodeId| state.name_of(*node);

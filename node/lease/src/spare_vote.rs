@@ -7,7 +7,9 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use leasehold_model::{Condition, NodeId};
 use leasehold_node_core::lease::report::Fact;
-use leasehold_node_core::placement::timers::{ARBITER_CALL_WITHIN, CLAIM_WITHIN};
+use leasehold_node_core::placement::timers::{
+    ARBITER_CALL_WITHIN, CLAIM_WITHIN, SLOW_ARBITER_CALL_WITHIN,
+};
 use leasehold_node_core::quorum::spare_vote::{
     self, Action, ArbiterChooser, ArbiterStatus, Choice, Record, SpareKeeper, View, can_serve,
 };
@@ -53,7 +55,8 @@ impl PartialEq for dyn Arbiter {
 pub type ConfiguredArbiter = spare_vote::ConfiguredArbiter<Arc<dyn Arbiter>>;
 
 enum Event {
-    Opened(Result<(), String>),
+    Opened(NodeId, Result<Option<NodeId>, String>),
+    NotDeleted(NodeId),
     Read(NodeId, Result<Record, String>),
     Claimed(NodeId, Result<Record, String>),
     Done,
@@ -108,7 +111,8 @@ struct Task {
 impl Task {
     fn handle(&mut self, event: Event) {
         match event {
-            Event::Opened(result) => self.keeper.handle_opened(result, boot_now()),
+            Event::Opened(spare, result) => self.keeper.handle_opened(spare, result, boot_now()),
+            Event::NotDeleted(spare) => self.keeper.handle_not_deleted(spare, boot_now()),
             Event::Read(spare, answer) => self.keeper.handle_read(spare, answer, boot_now()),
             Event::Claimed(spare, answer) => self.keeper.handle_claimed(spare, answer),
             Event::Done => {}
@@ -122,6 +126,8 @@ impl Task {
             *peer == node
                 || (!liveness.failed.contains_key(peer) && is_ready_to_vote(raft, state, *peer))
         };
+        let has_failed = |peer: &NodeId| *peer != node && liveness.failed.contains_key(peer);
+        let pair = state.armable_pair();
         let is_leaving = self.report.borrow().stopping || *raft.removed().borrow();
         let can_serve = can_serve(state, node, &self.report.borrow());
         let mut view = View {
@@ -130,8 +136,10 @@ impl Task {
             voter_sets: &voter_sets,
             arbiter: ArbiterStatus::Absent,
             misses_peer: liveness.misses_peer,
+            has_peer_failed: liveness.uses_spare_vote
+                || (liveness.has_quorum && pair.iter().flatten().any(has_failed)),
             can_commit: raft.can_commit(),
-            is_peer_ready: state.armable_pair().is_some_and(|pair| pair.iter().all(is_ready)),
+            is_peer_ready: pair.as_ref().is_some_and(|pair| pair.iter().all(is_ready)),
             can_serve,
             may_lead: !is_leaving
                 && !LOG_SYNC.is_stalled()
@@ -147,6 +155,10 @@ impl Task {
         }
         for action in self.keeper.poll(&view, boot_now()) {
             self.calls.spawn(execute(self.raft.clone(), arbiter.clone(), action));
+        }
+        let delays_failback = self.keeper.delays_failback();
+        if self.report.borrow().delays_failback != delays_failback {
+            self.report.send(Fact::DelaysFailback(delays_failback));
         }
         // A director that catches up passes spares which have left long ago.
         if !view.can_commit || state.applied >= self.raft.known_committed() {
@@ -165,20 +177,13 @@ impl Task {
 
 async fn execute(raft: RaftNode, arbiter: Option<Arc<dyn Arbiter>>, action: Action) -> Event {
     match (action, arbiter) {
-        (Action::Open { previous }, Some(arbiter)) => {
-            Event::Opened(open(&raft, &*arbiter, previous).await)
-        }
-        (Action::Read(spare), Some(arbiter)) => {
-            Event::Read(spare, within(ARBITER_CALL_WITHIN, arbiter.read(spare)).await)
-        }
+        (Action::Open { previous }, Some(arbiter)) => open(&raft, &*arbiter, previous).await,
+        (Action::Read(spare), Some(arbiter)) => Event::Read(spare, read(arbiter, spare).await),
         (Action::Claim(spare), Some(arbiter)) => {
             tracing::debug!("claiming the spare vote");
             Event::Claimed(spare, within(CLAIM_WITHIN, arbiter.claim(spare, raft.node())).await)
         }
-        (Action::Delete(spare), Some(arbiter)) => {
-            delete(&*arbiter, spare).await;
-            Event::Done
-        }
+        (Action::Delete(spare), Some(arbiter)) => delete(&*arbiter, spare).await,
         (Action::Use(spare), _) => {
             tracing::warn!("the other director is lost, and this director has won the spare vote");
             raft.record_win(spare).await;
@@ -195,25 +200,30 @@ async fn execute(raft: RaftNode, arbiter: Option<Arc<dyn Arbiter>>, action: Acti
 }
 
 /// Each attempt takes a new name, since a call that has timed out may still arrive.
-async fn open(
-    raft: &RaftNode,
-    arbiter: &dyn Arbiter,
-    previous: Option<NodeId>,
-) -> Result<(), String> {
+async fn open(raft: &RaftNode, arbiter: &dyn Arbiter, previous: Option<NodeId>) -> Event {
     let spare = NodeId::spare(rand::random());
-    within(ARBITER_CALL_WITHIN, arbiter.open(spare)).await?;
-    propose(raft, SpareChange::Offer { spare, by: raft.node() }).await;
-    // Until now, a won record has told the loser why it has no quorum.
-    if let Some(previous) = previous {
-        delete(arbiter, previous).await;
+    let result = within(SLOW_ARBITER_CALL_WITHIN, arbiter.open(spare)).await;
+    match &result {
+        Ok(()) => propose(raft, SpareChange::Offer { spare, by: raft.node() }).await,
+        Err(error) => tracing::debug!(%error, "could not open a record for a spare vote"),
     }
-    Ok(())
+    Event::Opened(spare, result.map(|()| previous))
 }
 
-async fn delete(arbiter: &dyn Arbiter, spare: NodeId) {
-    if let Err(error) = within(ARBITER_CALL_WITHIN, arbiter.delete(spare)).await {
-        tracing::debug!(%error, "could not delete the record of the last spare vote");
-    }
+/// A late read has failed, but runs on, so that the next finds a connection despite a slow resolver.
+async fn read(arbiter: Arc<dyn Arbiter>, spare: NodeId) -> Result<Record, String> {
+    let call =
+        tokio::spawn(async move { within(SLOW_ARBITER_CALL_WITHIN, arbiter.read(spare)).await });
+    let answer = async move { call.await.map_err(|error| error.to_string())? };
+    within(ARBITER_CALL_WITHIN, Box::pin(answer)).await
+}
+
+async fn delete(arbiter: &dyn Arbiter, spare: NodeId) -> Event {
+    let Err(error) = within(SLOW_ARBITER_CALL_WITHIN, arbiter.delete(spare)).await else {
+        return Event::Done;
+    };
+    tracing::debug!(%error, "could not delete the record of an unused spare vote");
+    Event::NotDeleted(spare)
 }
 
 async fn propose(raft: &RaftNode, change: SpareChange) {

@@ -60,7 +60,7 @@ pub(crate) struct Export {
     /// kept beside it.
     #[arg(long, conflicts_with_all = ["cluster", "keepalived", "revision"])]
     pub(crate) to_cluster_file: bool,
-    /// Read this node's copy, which may be out of date. Works without a quorum.
+    /// Read this node's copy, which may be out of date. Works without a quorum or a daemon.
     #[arg(long)]
     pub(crate) local: bool,
     /// Print this revision instead of the current revision.

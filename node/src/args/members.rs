@@ -1,6 +1,7 @@
 //! The arguments of the commands that manage the cluster's members.
 
 use clap::{Args, Subcommand, ValueEnum};
+use leasehold_daemon::support::duration::parse_duration;
 
 use super::Output;
 
@@ -170,7 +171,7 @@ pub(crate) struct OkToStop {
 }
 
 fn seconds(text: &str) -> Result<u64, String> {
-    let seconds = humantime::parse_duration(text).ok().map(|span| span.as_secs());
+    let seconds = parse_duration(text).map(|span| span.as_secs());
     seconds
         .filter(|seconds| *seconds > 0)
         .ok_or_else(|| "expected a duration, such as 30m or 2h".to_owned())

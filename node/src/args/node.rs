@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum};
 use leasehold_daemon::member::cluster_file::parse_timing;
+use leasehold_daemon::support::duration::parse_duration;
 use leasehold_node_core::changes::cluster_file::TimingSetting;
 use leasehold_raft::identity::Addresses;
 use leasehold_raft::lease::Profile;
@@ -82,7 +83,7 @@ pub(crate) enum Secret {
 const SECRET_FILE: &str = "/etc/leasehold/secret";
 
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let span = humantime::parse_duration(text).ok().filter(|span| span.as_secs() < 1 << 32);
+    let span = parse_duration(text).filter(|span| span.as_secs() < 1 << 32);
     span.ok_or_else(|| "expected a duration, such as 30s or 5m".to_owned())
 }
 
@@ -109,7 +110,7 @@ pub(crate) struct Timing {
 }
 
 fn ttl_ms(text: &str) -> Result<u64, String> {
-    let ttl = humantime::parse_duration(text).ok().and_then(|ttl| ttl.as_millis().try_into().ok());
+    let ttl = parse_duration(text).and_then(|ttl| ttl.as_millis().try_into().ok());
     ttl.ok_or_else(|| "expected a duration, such as 300ms or 2s".to_owned())
 }
 

@@ -3,6 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use clap::Args;
+use leasehold_daemon::support::duration::parse_duration;
 
 #[derive(Debug, Args)]
 pub(crate) struct Status {
@@ -44,9 +45,9 @@ pub(crate) struct Events {
 }
 
 fn unix_ms(text: &str) -> Result<u64, String> {
-    let at = match humantime::parse_duration(text) {
-        Ok(ago) => SystemTime::now().checked_sub(ago).unwrap_or(UNIX_EPOCH),
-        Err(_) => humantime::parse_rfc3339_weak(text).map_err(|_| {
+    let at = match parse_duration(text) {
+        Some(ago) => SystemTime::now().checked_sub(ago).unwrap_or(UNIX_EPOCH),
+        None => humantime::parse_rfc3339_weak(text).map_err(|_| {
             "expected a duration, such as 1h, or a time in UTC, such as \"2026-11-21 03:00:00\""
         })?,
     };

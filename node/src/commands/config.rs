@@ -16,6 +16,7 @@ use leasehold_proto::control::{ApplyRequest, ApplyResponse, ExportRequest, Expor
 use leasehold_raft::state::is_small;
 
 use super::cluster_file;
+use super::export_source;
 use super::revisions;
 use crate::args::{Apply, Export, Import, Output};
 use crate::support::client::Target;
@@ -256,7 +257,7 @@ pub(crate) fn export(target: &Target, args: &Export) -> anyhow::Result<()> {
     if let Some(node) = &args.keepalived {
         return export_keepalived(target, args, node);
     }
-    let mut answer = fetch(target, args.local, args.revision)?;
+    let mut answer = export_source::read(target, args)?;
     if args.to_cluster_file {
         return cluster_file::rewrite(target, &answer, args.json);
     }
@@ -285,7 +286,7 @@ pub(crate) fn fetch(
 fn export_keepalived(target: &Target, args: &Export, node: &str) -> anyhow::Result<()> {
     let (name, toml) = match &args.from {
         Some(file) => (file.display().to_string(), split(&read(file)?).1),
-        None => ("the configuration".to_owned(), fetch(target, args.local, args.revision)?.toml),
+        None => ("the configuration".to_owned(), export_source::read(target, args)?.toml),
     };
     let (config, diagnostics) = document::parse_toml(&name, &toml);
     // Warnings were shown when the configuration was applied.

@@ -14,6 +14,7 @@ pub(crate) mod doctor;
 pub(crate) mod edit;
 pub(crate) mod events;
 pub(crate) mod explain;
+mod export_source;
 pub(crate) mod health;
 pub(crate) mod ipvs;
 pub(crate) mod leave;

@@ -20,26 +20,33 @@ const SETTLES_WITHIN: Duration = Duration::from_secs(3);
 pub(crate) fn ok_to_stop(target: &Target, args: OkToStop) -> anyhow::Result<()> {
     let OkToStop { mut node, wait, timeout, output } = args;
     let until = Instant::now() + if wait { timeout } else { SETTLES_WITHIN };
-    let objections = loop {
-        let objections = match fetch(target) {
-            Ok(status) => judge(&status, node.get_or_insert_with(|| status.own_name().to_owned()))?,
-            Err(error) => vec![Objection::firm(format!("{error:#}"))],
+    let (objections, warnings) = loop {
+        let (objections, warnings) = match fetch(target) {
+            Ok(status) => {
+                let node = node.get_or_insert_with(|| status.own_name().to_owned());
+                (judge(&status, node)?, status.warnings_for_stop(node))
+            }
+            Err(error) => (vec![Objection::firm(format!("{error:#}"))], Vec::new()),
         };
         let may_end = wait || objections.iter().any(|objection| objection.is_transient);
         if objections.is_empty() || !may_end || Instant::now() >= until {
-            break objections;
+            break (objections, warnings);
         }
         std::thread::sleep(POLL_INTERVAL);
     };
     let reasons: Vec<_> = objections.into_iter().map(|objection| objection.reason).collect();
     if output.json {
-        out::data(
-            &json!({ "node": node, "ok": reasons.is_empty(), "reasons": reasons }).to_string(),
-        )?;
+        let ok = reasons.is_empty();
+        let answer = json!({ "node": node, "ok": ok, "reasons": reasons, "warnings": warnings });
+        out::data(&answer.to_string())?;
     }
     let name = node.as_deref().unwrap_or("this member");
     match reasons.as_slice() {
         [] if output.json => Ok(()),
+        [] if !warnings.is_empty() => out::data(&format!(
+            "ok to stop {name}, but its successor may not serve:\n{}",
+            warnings.join("\n")
+        )),
         [] => out::data(&format!("ok to stop {name}: the quorum and every VIP survive")),
         [only] => bail!("do not stop {name}: {only}"),
         [first, rest @ ..] => {

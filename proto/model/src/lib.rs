@@ -31,6 +31,7 @@ mod shared_map;
 mod sorted;
 mod time;
 mod track;
+mod tracked_item;
 mod verdict;
 mod virtual_server;
 mod vrrp;
@@ -55,7 +56,7 @@ pub use endpoint::TrackEndpoint;
 pub use fnv::fnv1a;
 pub use id::{Epoch, GroupId, NodeId, Revision};
 pub use load::{Dataplane, LvsTimeouts, SyncDaemon};
-pub use member::{Down, ForeignRouter, MemberReport, OtherClusters, Role, ScriptResult};
+pub use member::{Down, ForeignRouter, MemberReport, OtherClusters, Role};
 pub use notify::{Alerts, Notify, SmtpServer, SmtpTls};
 pub use overriding::{Override, Overrides, RealName, overridden_since};
 pub use port_set::{PortRange, PortSet};
@@ -69,6 +70,7 @@ pub use track::{
     ParamMatch, SyncGroup, SyncGroupDirector, TrackFile, TrackProcess, TrackScript, Tracking,
     Weight,
 };
+pub use tracked_item::{ItemKind, ItemResult, TrackedItem};
 pub use verdict::HealthVerdict;
 pub use virtual_server::{
     Damping, Family, Forward, Fwmark, GroupEntry, Persistence, Protocol, RealServer, Scheduler,

@@ -109,14 +109,6 @@ impl OtherClusters {
     }
 }
 
-/// The result of a tracked script on one director.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ScriptResult {
-    pub passes: bool,
-    /// The result has lasted longer than a handover's overlap can.
-    pub is_steady: bool,
-}
-
 /// A member's report. The leader uses it for placement, and keeps it in memory only.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "EncodedReport", into = "EncodedReport")]
@@ -160,8 +152,10 @@ pub struct MemberReport {
     pub secret_fingerprint: Option<u64>,
     /// The voters from which no IP path brings replies to this member's renewals.
     pub unreached_voters: BTreeSet<NodeId>,
-    /// The tracked scripts that have a result, by name.
-    pub scripts: BTreeMap<String, ScriptResult>,
+    /// In a pair with an arbiter: the peer has failed lately, and takes nothing by mere preference.
+    pub delays_failback: bool,
+    /// The tracked items that have a result, by [key](crate::TrackedItem::key).
+    pub items: BTreeMap<String, crate::ItemResult>,
     /// The daemon is stopping.
     pub stopping: bool,
     /// The daemon's version. `None` from older versions.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AttachmentStatus, ClientView, Code, Condition, ConditionCause, Conditions, Connectivity, Down,
-    ForeignRouter, MemberReport, NodeId, Revision, ScriptResult, Severity, Tag,
+    ForeignRouter, ItemResult, MemberReport, NodeId, Revision, Severity, Tag,
 };
 
 /// A reason for each instance.
@@ -55,8 +55,11 @@ pub(crate) struct EncodedReport {
     secret_fingerprint: Option<u64>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     unreached_voters: BTreeSet<NodeId>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    delays_failback: bool,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    scripts: BTreeMap<String, ScriptResult>,
+    #[serde(rename = "scripts")]
+    items: BTreeMap<String, ItemResult>,
     stopping: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<String>,
@@ -93,7 +96,8 @@ impl From<MemberReport> for EncodedReport {
             avoids_leading: report.avoids_leading,
             secret_fingerprint: report.secret_fingerprint,
             unreached_voters: report.unreached_voters,
-            scripts: report.scripts,
+            delays_failback: report.delays_failback,
+            items: report.items,
             stopping: report.stopping,
             version: report.version,
             ..Self::default()
@@ -141,7 +145,8 @@ impl From<EncodedReport> for MemberReport {
             avoids_leading: encoded.avoids_leading,
             secret_fingerprint: encoded.secret_fingerprint,
             unreached_voters: encoded.unreached_voters,
-            scripts: encoded.scripts,
+            delays_failback: encoded.delays_failback,
+            items: encoded.items,
             stopping: encoded.stopping,
             version: encoded.version,
         }

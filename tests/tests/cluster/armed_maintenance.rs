@@ -235,3 +235,18 @@ fn recover_claims_the_spare_vote_once_it_is_confirmed_and_works_without_the_arbi
     site.cluster.run(1)?;
     Ok(site.cluster.settled_on(INSTANCE, 1)?)
 }
+
+#[test]
+fn a_director_that_fails_twice_takes_nothing_back_unless_it_is_told_to() -> Result<()> {
+    let mut site = ArmedPair::start("")?;
+    for _ in 0..2 {
+        site.kill(0)?;
+        site.cluster.settled_on(INSTANCE, 1)?;
+        site.cluster.run(0)?;
+        site.cluster.wait_until_armed()?;
+        assert_eq!(site.cluster.settled(INSTANCE)?, 1);
+        site.cluster.eventually_prints(0, &["explain", INSTANCE], "has failed lately")?;
+    }
+    site.cluster.cli(0, &["move", INSTANCE, "--to", "ds1"])?;
+    Ok(site.cluster.settled_on(INSTANCE, 0)?)
+}

@@ -62,6 +62,34 @@ fn a_certificate_is_renewed_long_before_it_expires() -> Result<()> {
     cluster.wait_for_voters()
 }
 
+#[test]
+fn a_witness_past_its_expiry_is_told_to_join_again_and_can() -> Result<()> {
+    const ELEVEN_YEARS_NS: i64 = 11 * 365 * 86_400 * 1_000_000_000;
+    let plan = Plan {
+        directors: 2,
+        witness: true,
+        cluster_file: true,
+        wall_clocks: true,
+        ..Plan::new(find_binary()?)
+    };
+    let mut cluster = Cluster::start(&plan)?;
+    for member in 0..3 {
+        cluster.daemon(member)?.kill_tree()?;
+        cluster.mark_down(member);
+        cluster.nodes()[member].wall_clock().expect("a clock").shift(ELEVEN_YEARS_NS)?;
+    }
+    (0..3).try_for_each(|member| cluster.run(member))?;
+    for member in 0..3 {
+        cluster.eventually_prints(member, &["status"], "let it join again")?;
+    }
+    cluster.stop(2)?;
+    cluster.wipe(2)?;
+    cluster.launch_again(2)?;
+    cluster.wait_until_joined(2)?;
+    cluster.wait_for_voters()?;
+    cluster.eventually_prints(2, &["status"], "OK: ").map(drop)
+}
+
 /// Runs the command on each member in turn, with its daemon stopped, as the manual describes.
 fn on_each(cluster: &mut Cluster, members: &[usize], args: &[&str]) -> Result<()> {
     for &index in members {

@@ -220,6 +220,30 @@ fn a_recovery_from_an_old_backup_does_not_stop_the_cluster() -> Result<()> {
 }
 
 #[test]
+fn lost_hosts_are_to_be_wiped_and_if_they_return_and_win_every_member_gives_the_way_back()
+-> Result<()> {
+    let mut site = ClusterWithBackups::start(2, true)?;
+    [2, 0].into_iter().try_for_each(|lost| site.cluster.switch_off(lost))?;
+    [2, 0].into_iter().for_each(|lost| site.cluster.mark_down(lost));
+    site.cluster.stop(1)?;
+    site.recover(1, &format!("ds1 {}\n", site.cluster.nodes()[2].name))?;
+    let status = site.cluster.eventually_prints(1, &["status"], "not joined")?;
+    assert!(status.contains("wipe the data directory of ds1"), "{status}");
+
+    for lost in [0, 2] {
+        site.cluster.power_on(lost)?;
+        site.cluster.run(lost)?;
+    }
+    let command = format!("`leasehold overrule {}`", site.lost_fork(1)?);
+    for member in 0..3 {
+        site.cluster.eventually_prints(member, &["status"], &command)?;
+        site.cluster.eventually_prints(member, &["explain", INSTANCE], &command)?;
+    }
+    site.overrule(1)?;
+    site.wait_for_answer(1)
+}
+
+#[test]
 fn a_wrong_verdict_is_overruled_without_a_second_answerer_and_the_loser_can_take_another_vip()
 -> Result<()> {
     let site = ClusterWithBackups::with_a_lost_drill()?;

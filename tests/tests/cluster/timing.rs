@@ -116,3 +116,12 @@ fn a_cluster_of_the_first_release_starts_under_its_old_profile_name() -> Result<
     assert_eq!(json(&cluster, 0, &["timing", "--json"])?["ttl_ms"], 1000);
     Ok(())
 }
+
+#[test]
+fn a_change_does_not_wait_for_a_very_long_ttl_to_run_out() -> Result<()> {
+    let (cluster, _) = serving()?;
+    cluster.cli(0, &["timing", "10m"])?;
+    let output = cluster.cli(0, &["timing", "3s"])?;
+    assert!(output.contains("the longer ttl applies"), "{output}");
+    Ok(())
+}

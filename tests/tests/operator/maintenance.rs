@@ -227,3 +227,21 @@ fn a_lost_interface_a_drain_and_a_death_move_a_paused_vip() -> Result<()> {
     assert_eq!(observer.stop()?.duplicates(VIP, Returns::AtMost(2)), []);
     Ok(())
 }
+
+#[test]
+fn a_weighted_endpoint_that_fails_on_the_holder_moves_the_vip_and_ends_the_margin() -> Result<()> {
+    let plan = Plan { witness: true, ..Plan::as_shipped(find_binary()?) };
+    let mut site = HaproxyPair::start(plan, &format!("{BY_ENDPOINT}weight = -60\n"))?;
+    site.cluster.eventually_prints(WITNESS, &["status"], "survives 1 more failure")?;
+    site.cluster.wait_for("the endpoint to pass on both directors", |cluster| {
+        let mut lines = (0..3).flat_map(|member| cluster.daemon(member)).flat_map(Process::output);
+        lines.find(|line| line.contains("passes on a holder and a standby"))
+    })?;
+    site.stop_proxy(0)?;
+    site.cluster.settled_on(INSTANCE, 1)?;
+    site.shows(WITNESS, "degraded", &["tracking_warning"])?;
+    site.cluster.eventually_prints(WITNESS, &["status"], "one more failure can cause an outage")?;
+    site.refuses(1, "ok-to-stop", "endpoint haproxy failed")?;
+    site.start_proxy(0)?;
+    site.cluster.eventually_prints(WITNESS, &["status"], "survives 1 more failure").map(drop)
+}

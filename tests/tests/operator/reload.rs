@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::{Result, Returns, Signal, find_binary, now_ns};
-use leasehold_tests::{INSTANCE, assert_outages_below};
+use leasehold_tests::{Folder, INSTANCE, assert_outages_below};
 
 const FILE: &str = "/etc/leasehold/cluster.toml";
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
@@ -179,5 +179,28 @@ fn check_judges_members_and_configuration_together() -> Result<()> {
         let said = host.feed("sh", &["-c", &command], &text)?;
         assert!(said.contains(words) && said.ends_with(&format!("exit {status}\n")), "{said}");
     }
+    Ok(())
+}
+
+#[test]
+fn a_reload_follows_a_leader_that_changes_during_its_try() -> Result<()> {
+    let (cluster, folder) = (serving()?, Folder::readable());
+    let (begun, go) = (folder.join("begun"), folder.join("go"));
+    let check = format!("#!/bin/sh\ntouch {begun:?}\nuntil test -e {go:?}; do sleep 0.1; done\n");
+    let check = folder.program("check", &check);
+    let tracked = format!(
+        "track_script.chk = -1\n[script.chk]\nscript = {check:?}\nuser = \"root\"\n\
+         interval_ms = 600000\n"
+    );
+    write(&cluster, 0, &(read(&cluster, 0) + &tracked));
+    let reload = cluster.member_cli(0).run_in_background(&["reload"]);
+    let leader = cluster.wait_for("the try", |this| {
+        let status = this.status(0).filter(|_| begun.exists())?;
+        status["cluster"]["leader"].as_str().map(str::to_owned)
+    })?;
+    cluster.cli(0, &["member", "demote", &leader])?;
+    fs::write(go, "").expect("a file");
+    reload.result(SOON).expect("a result")?;
+    assert_eq!(revisions(&cluster)?, 2);
     Ok(())
 }

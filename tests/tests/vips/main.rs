@@ -4,6 +4,7 @@
 mod added_vips;
 mod address_lifetime;
 mod busy;
+mod by_hand;
 mod close;
 mod coexistence;
 mod connectivity;

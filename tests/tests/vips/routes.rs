@@ -86,3 +86,48 @@ fn routes_and_rules_follow_the_lease() -> Result<()> {
     wait_until_only(&cluster, None, None)?;
     Ok(())
 }
+
+/// ds1 holds the instance. Also returns a configuration that drops all packets from the LAN's addresses.
+fn before_a_bad_rule() -> Result<(Cluster, String)> {
+    let cluster = Cluster::start(&Plan::as_shipped(find_binary()?))?;
+    let good =
+        instance(INSTANCE, 88, &[[192, 168, 1, 100].into()]) + "director.ds1.priority = 150\n";
+    cluster.apply("toml", &good)?;
+    cluster.settled_on(INSTANCE, 0)?;
+    cluster.wait_for("another leader, and renewals over the link", |this| {
+        this.leader().filter(|leader| *leader != 0)?;
+        let status = this.status(0)?;
+        let up = status["node"]["paths"].as_array()?.iter().filter(|path| path["up"] == true);
+        (up.count() == 4).then_some(())
+    })?;
+    let bad = "virtual_routes = ['blackhole 192.168.0.0/16 table 100']\n\
+               virtual_rules = ['from 192.168.1.0/24 table 100']\n";
+    Ok((cluster, good + bad))
+}
+
+#[test]
+fn a_rule_that_would_cut_the_members_apart_is_refused() -> Result<()> {
+    let (cluster, bad) = before_a_bad_rule()?;
+    let refused = cluster.apply_with("toml", &bad, &["--keep-serving"]).unwrap_err().to_string();
+    assert!(refused.contains("ds1 would be cut off from ds2, ds3 (routing table 100"), "{refused}");
+    let mended = bad.replace("['blackhole", "['192.168.1.0/24 dev eth0 table 100', 'blackhole");
+    cluster.apply_with("toml", &mended, &["--keep-serving"])?;
+    Ok(())
+}
+
+#[test]
+fn a_rollback_frees_a_holder_that_its_own_rule_has_cut_off() -> Result<()> {
+    let (cluster, bad) = before_a_bad_rule()?;
+    let folder = leasehold_tests::Folder::readable();
+    let file = folder.join("bad.toml");
+    std::fs::write(&file, bad).expect("a file");
+    cluster.cli(1, &["apply", &file.display().to_string(), "--confirm-within", "5s"])?;
+    for (what, has_rule) in [("the rule", true), ("its rollback", false)] {
+        until(what, Duration::from_secs(20), || {
+            let rules = cluster.nodes()[0].host.ip("rule show").ok()?;
+            (rules.contains("lookup 100") == has_rule).then_some(())
+        })?;
+    }
+    cluster.settled_on(INSTANCE, 0)?;
+    Ok(())
+}

@@ -1,5 +1,8 @@
 //! Checks a response body against a digest or a pattern as it arrives.
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+
 use leasehold_model::{Digest, Pattern, Url};
 use md5::Md5;
 use regex::bytes::Regex;
@@ -21,7 +24,7 @@ pub(super) struct Requirements {
 
 #[derive(Debug)]
 struct Compiled {
-    regex: Regex,
+    regex: Arc<Regex>,
     no_match: bool,
     min_offset: usize,
     /// A match must begin before this offset.
@@ -50,7 +53,7 @@ impl Compiled {
         let offset = |bytes: u32| usize::try_from(bytes).unwrap_or(usize::MAX);
         let before = if pattern.max_offset == 0 { usize::MAX } else { offset(pattern.max_offset) };
         Ok(Self {
-            regex: Regex::new(&pattern.regex)?,
+            regex: shared_regex(&pattern.regex)?,
             no_match: pattern.no_match,
             min_offset: offset(pattern.min_offset),
             before,
@@ -63,6 +66,20 @@ impl Compiled {
         let found = from.and_then(|from| self.regex.find_at(body, from));
         found.is_some_and(|found| found.start() < self.before)
     }
+}
+
+/// Compiles a pattern unless a check has it already. With its search caches, one can take megabytes.
+fn shared_regex(text: &str) -> Result<Arc<Regex>, regex::Error> {
+    static IN_USE: Mutex<BTreeMap<String, Weak<Regex>>> = Mutex::new(BTreeMap::new());
+    let in_use = || IN_USE.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(regex) = in_use().get(text).and_then(Weak::upgrade) {
+        return Ok(regex);
+    }
+    let regex = Arc::new(Regex::new(text)?);
+    let mut all = in_use();
+    all.retain(|_, other| other.strong_count() > 0);
+    all.insert(text.to_owned(), Arc::downgrade(&regex));
+    Ok(regex)
 }
 
 enum Sum {
@@ -207,6 +224,16 @@ mod tests {
         let url = Url { digest: Some(Digest::Md5([0; 16])), ..Url::default() };
         let error = judged(&url, &[&most, b"x"]).expect_err("another digest");
         assert!(matches!(error, HttpFault::Digest(_)), "{error}");
+    }
+
+    #[test]
+    fn checks_share_a_pattern_until_the_last_one_ends() {
+        let [first, second] = [false, true].map(|no_match| {
+            Requirements::new(&pattern("shared", no_match, 0, 0)).unwrap().pattern.unwrap().regex
+        });
+        assert!(Arc::ptr_eq(&first, &second));
+        drop(first);
+        assert_eq!(Arc::strong_count(&second), 1);
     }
 
     #[test]

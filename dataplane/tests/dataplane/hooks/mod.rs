@@ -79,6 +79,33 @@ fn either_hook_closes_opens_and_outlives_its_owner() {
 }
 
 #[test]
+fn an_interface_whose_name_is_not_utf8_is_fenced_and_listed() {
+    const NAME: &str = "B\u{fffd}ro";
+    const RENAME: &str = r"odd=$(printf 'B\374ro'); ip link set eth0 down &&
+        ip link set eth0 name $odd alias $odd && ip link set $odd up";
+    for hook in hooks() {
+        let bed = Bed::new();
+        bed.bind(VIP.into());
+        let rename = || std::process::Command::new("sh").args(["-c", RENAME]).status().unwrap();
+        assert!(bed.on_director(rename).success());
+        let client = bed.client();
+        assert!(client.reaches(VIP.into()), "{hook:?}");
+        let (mut fence, missing) = unguarded(&bed, fence(&bed, hook));
+        assert_eq!(missing, [""; 0], "{hook:?}");
+        assert!(!bed.client().probe(VIP.into(), PATIENCE), "{hook:?}");
+        fence.gate.open_until(SLOT, later()).unwrap();
+        assert!(client.reaches(VIP.into()), "{hook:?}");
+        bed::block_in_ns(&bed.director, || async {
+            let addresses = leasehold_dataplane::address::Addresses::open().unwrap();
+            let links = leasehold_dataplane::links::list(addresses.handle()).await.unwrap();
+            assert!(links.contains_key(NAME), "{links:?}");
+            let all = addresses.read().await.unwrap();
+            assert!(all.iter().any(|bound| bound.address == VIP && bound.interface == NAME));
+        });
+    }
+}
+
+#[test]
 fn all_of_this_holds_on_linux_6_1() {
     let program = std::env::current_exe().unwrap().display().to_string();
     // The Linux 6.1 test kernel has no tcx links to pin, and no NAT in nftables.

@@ -43,6 +43,7 @@ use crate::world::Shared;
 #[derive(Clone)]
 pub(crate) struct Services {
     pub(crate) node: RaftNode,
+    pub(crate) governor: governor::Handle,
     pub(crate) report: ReportSender,
     pub(crate) raft: RaftService,
     pub(crate) lease: LeaseServer<LeaseService>,
@@ -142,6 +143,7 @@ async fn serve(
     parts.network.reset_calls_to(parts.host());
     *parts.services.lock().expect("nothing that holds this lock panics") = Some(Services {
         node: raft.clone(),
+        governor: governor.clone(),
         report: report.clone(),
         raft: raft.raft_service(Some(Arc::new(calling_node))),
         lease: LeaseServer::new(LeaseService {

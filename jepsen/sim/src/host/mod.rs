@@ -9,6 +9,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use http_body_util::{BodyExt, Full};
 use leasehold_model::{Code, Condition, NodeId};
+use leasehold_node_core::lease::leader::PlacementInput;
+use leasehold_node_core::observability::cluster_health::ClusterHealth;
+use leasehold_node_core::placement::FailoverPreview;
 use leasehold_node_core::quorum::bootstrap::{HostState, MemberIdentity};
 use leasehold_raft::identity::Caller;
 use leasehold_raft::lease::Timing;
@@ -231,6 +234,17 @@ impl Host {
 
     pub(crate) fn raft(&self) -> Option<RaftNode> {
         Some(self.daemon.as_ref()?.services.lock().ok()?.as_ref()?.node.clone())
+    }
+
+    /// The verdict that follows from the members' reports, if this host leads.
+    pub(crate) fn health_as_leader(&self) -> Option<ClusterHealth> {
+        let node = self.node().filter(|_| self.is_leader())?;
+        let reports = self.daemon.as_ref()?.services.lock().ok()?.as_ref()?.governor.reports();
+        let state = &self.applied;
+        let input = PlacementInput::new(state, &reports, |_, _| false);
+        let findings =
+            FailoverPreview::of(state, &input.directors(), &input.slots(), node).findings;
+        Some(ClusterHealth::new(Vec::new(), findings.as_ref(), state.config.instances.len()))
     }
 
     /// The condition about a fork that the daemon shows to the operator.

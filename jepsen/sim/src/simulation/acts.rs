@@ -41,11 +41,13 @@ pub enum Act {
     ClientFaults,
     /// With --arbiter: a third member joins among faults, and is removed again.
     ThirdMember,
+    /// Never drawn: after a first fault, another member fails if the leader still promises a margin.
+    Margin,
 }
 
 impl Act {
     pub(super) fn needs_client_checks(self) -> bool {
-        matches!(self, Self::DeadService | Self::ClosedPort | Self::ClientFaults)
+        matches!(self, Self::DeadService | Self::ClosedPort | Self::ClientFaults | Self::Margin)
     }
 }
 
@@ -54,6 +56,7 @@ impl Simulation {
         let mut acts = [Act::value_variants(), &[Act::Faults; 2]].concat();
         acts.retain(|act| act.needs_client_checks() == self.settings.checks_clients());
         acts.retain(|act| *act != Act::ThirdMember || self.settings.shape.has_arbiter);
+        acts.retain(|act| *act != Act::Margin);
         let act = self.settings.act.unwrap_or(self.random.pick(&acts));
         self.site.world.lock().note(0, "act", &json!(format!("{act:?}")));
         if act.needs_client_checks() {
@@ -72,6 +75,7 @@ impl Simulation {
             Act::DeadService => self.fail_checks_then_service()?,
             Act::ClosedPort => self.fail_checks_beside_closed_port()?,
             Act::ClientFaults => self.fail_checks_at_random()?,
+            Act::Margin => self.judge_margin()?,
             Act::ThirdMember => self.add_and_remove_third_member()?,
         }
         if matches!(act, Act::Faults | Act::Shutdown) && !self.may_fork() {

@@ -73,7 +73,7 @@ impl Simulation {
         self.wait(seconds * SECOND)
     }
 
-    fn holder_of(&self, last: u8) -> usize {
+    pub(super) fn holder_of(&self, last: u8) -> usize {
         self.site.world.lock().answerers(address(last)).pop().unwrap_or(0)
     }
 }

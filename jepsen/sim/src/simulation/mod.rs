@@ -9,6 +9,7 @@ mod faults;
 mod forks;
 mod healing;
 mod histories;
+mod margin;
 mod members;
 mod placement;
 mod remedies;

@@ -92,10 +92,15 @@ impl Simulation {
         self.inject_single(fault, host);
         let (since, ttl, limit) = (self.now, self.ttl(), fault.outage_max(self.ttl()));
         let (mut outage, mut last_unrest) = (0, self.now);
+        // The pair may arm again within the round, since these faults end by themselves.
+        let is_passing =
+            matches!(fault, SingleFault::Hang | SingleFault::Restart | SingleFault::ArbiterWiped);
+        let mut is_decided = false;
         let has_ended = self.wait_until(self.heal_limit(), |this| {
             let is_down = !this.down().is_empty();
             outage += TICK * u64::from(is_down);
-            if is_down || !this.hosts.iter().any(votes_alone) {
+            is_decided = (is_decided && is_passing) || this.hosts.iter().any(votes_alone);
+            if is_down || !is_decided {
                 last_unrest = this.now;
             }
             if (this.now - since).is_multiple_of(SECOND) {

@@ -3,7 +3,9 @@
 pub mod alerts;
 pub mod cluster_health;
 pub mod events;
+pub mod expired_witness;
 pub mod last_result;
+pub mod margin;
 pub mod outages;
 pub mod real_servers;
 pub mod status;

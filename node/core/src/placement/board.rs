@@ -77,6 +77,12 @@ impl<'a> Board<'a> {
         self.rank(slot, node).is_some_and(Rank::is_ready)
     }
 
+    /// Whether the group's holder asks that mere preference move nothing to its peer.
+    pub(super) fn delays_failback(&self, slot: usize) -> bool {
+        let holder = self.slots[slot].holder.and_then(|node| Director::find(self.directors, node));
+        holder.and_then(|holder| holder.report).is_some_and(|report| report.delays_failback)
+    }
+
     pub(super) fn load(&self, node: NodeId) -> usize {
         self.load.get(&node).copied().unwrap_or(0)
     }
@@ -133,6 +139,17 @@ impl<'a> Board<'a> {
             self.load = load;
         }
         all
+    }
+
+    /// The standbys that may hold the group, in the order in which they would get it after `first`.
+    pub(super) fn succession(&self, slot: usize, first: Option<NodeId>) -> Vec<NodeId> {
+        let (holder, mut order) = (self.slots[slot].holder, Vec::from_iter(first));
+        while let Some(next) =
+            self.best(slot, |node, _| Some(node) != holder && !order.contains(&node))
+        {
+            order.push(next);
+        }
+        order
     }
 
     pub(super) fn count_move(&mut self, slot: usize, from: Option<NodeId>, to: NodeId) {

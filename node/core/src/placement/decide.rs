@@ -50,6 +50,7 @@ pub(super) enum Stay {
 pub(super) enum Hindrance {
     Pinned,
     PreemptionOff,
+    FailedLately,
     FailedAsHolder { tries_again: bool },
 }
 
@@ -180,6 +181,8 @@ impl Round<'_> {
                 continue;
             } else if !self.board.may_take_back(index, node, own) {
                 Hindrance::FailedAsHolder { tries_again: rival.is_favoured_over(own) }
+            } else if self.board.delays_failback(index) && !rival.is_favoured_over(own) {
+                Hindrance::FailedLately
             } else {
                 due.insert(node, self.due(slot, node, preempt_delay(slot)));
                 continue;
@@ -231,6 +234,7 @@ impl Round<'_> {
                 || slot.members.iter().any(|(_, instance)| !instance.rebalance)
                 || slot.paused
                 || pinned
+                || self.board.delays_failback(index)
             {
                 continue;
             }

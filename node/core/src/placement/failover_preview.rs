@@ -79,7 +79,8 @@ impl FailoverPreview {
         let name = |node| Director::name_of(directors, node);
         let mut prospects: BTreeMap<Successor, Vec<GroupId>> = BTreeMap::new();
         let mut successors_if_stopped: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-        for (index, (slot, next)) in slots.iter().zip(board.successors(slots.len())).enumerate() {
+        let successors = board.successors(slots.len());
+        for (index, (slot, &next)) in slots.iter().zip(&successors).enumerate() {
             let is_other = |node| slot.holder != Some(node);
             let prospect = match next {
                 Some(next) => match slot.holder {
@@ -106,8 +107,10 @@ impl FailoverPreview {
             };
             prospects.entry(prospect).or_default().push(slot.group);
         }
-        let candidacies = (0..slots.len()).map(|index| board.candidacies(index));
-        let findings = cluster_health::survey(state, directors, slots.iter().zip(candidacies));
+        let groups = slots.iter().enumerate().map(|(index, slot)| {
+            (slot, board.candidacies(index), board.succession(index, successors[index]))
+        });
+        let findings = cluster_health::survey(state, directors, groups);
         let troubles = |director: &Director<'_>| {
             let own = findings.conditions.iter().filter(|condition| {
                 condition.severity > Severity::Notice && condition.members.contains(director.name)

@@ -29,6 +29,7 @@ mod forecast;
 mod pin;
 mod placer;
 mod rank;
+mod ready;
 mod shares;
 pub mod timers;
 mod wait;
@@ -59,6 +60,7 @@ pub(crate) use forecast::{FORECAST_ROUNDS, Forecast, ForetoldMove};
 pub use pin::{Pin, PinOutcome};
 pub use placer::Placer;
 pub(crate) use rank::Rank;
+pub(crate) use ready::ready_successors;
 
 /// A member and its latest report.
 #[derive(Clone, Copy, Debug)]

@@ -140,21 +140,35 @@ pub const KEEPALIVED_EXITS_WITHIN: Duration = Duration::from_secs(10);
 /// How long a stop waits for the votes to move, unless the ttl is long.
 pub const GIVE_UP_VOTE_WITHIN: Duration = Duration::from_secs(20);
 
-/// How long a pair must have been in contact before it arms. The time grows with each arming.
+/// How long a pair waits before it replaces a spare that has left while both directors were well. The
+/// time grows with each such arming.
 pub const ARM_AFTER: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(40));
 
 /// How long after the last arming that time is back at its first value.
 pub const ARMINGS_FORGOTTEN_AFTER: Duration = Duration::from_secs(120);
 
+/// The pauses after failed attempts to open a record.
+pub const OPEN_RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(20));
+
+/// When a failed deletion is repeated, and by when an abandoned `open` is taken to have arrived.
+pub const DELETE_AGAIN_AFTER: Duration = Duration::from_secs(30);
+
+/// How long a pair must have been armed before a director that has failed takes anything back by
+/// preference, and how long after its return that wait ends in any case.
+pub const FAILBACK_ARMED_FOR: Duration = Duration::from_secs(60);
+pub const FAILBACK_WITHIN: Duration = Duration::from_secs(120);
+
+/// The time for resolving a name on the way to the arbiter. Each dead DNS server costs 5 s.
+pub const ARBITER_RESOLVED_WITHIN: Duration = Duration::from_secs(15);
+
 /// How often each director reads the spare's record, and how soon it repeats a failed read.
 pub const ARBITER_READ_INTERVAL: Duration = Duration::from_secs(5);
 pub const ARBITER_RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The time for a call to the arbiter. A slower arbiter counts as failing.
+/// The time for a read of the record. A slower arbiter counts as failing.
 pub const ARBITER_CALL_WITHIN: Duration = Duration::from_secs(3);
 
-/// The time for a call of the arbiter's test, which itself loads the store, and for a call of
-/// `recover`, which may need a new connection.
+/// The time for a call that writes, that tests the store, or that may need a new connection.
 pub const SLOW_ARBITER_CALL_WITHIN: Duration = Duration::from_secs(8);
 
 /// How often a director checks that its arbiter still takes writes, and the pauses after failed checks.
@@ -280,6 +294,14 @@ mod tests {
                 s(ARM_AFTER.longest),
                 s(ARMINGS_FORGOTTEN_AFTER)
             ),
+            format!(
+                "a new name after {} s, doubling up to {} s",
+                s(OPEN_RETRY.first),
+                s(OPEN_RETRY.longest)
+            ),
+            format!("again after {} s", s(DELETE_AGAIN_AFTER)),
+            format!("has been armed for {} s", s(FAILBACK_ARMED_FOR)),
+            format!("{} s after its return", s(FAILBACK_WITHIN)),
             format!("unable to commit for {} s", s(CLAIM_WITHOUT_COMMITS_AFTER)),
             format!("waits {CLAIM_DELAY_TTLS} ttls more"),
             format!("A claim may take {} s", s(CLAIM_WITHIN)),

@@ -46,7 +46,7 @@ pub(crate) async fn run(current: Current, after: &Config) -> anyhow::Result<Find
         tracking::preflight::probe(before, after, &name, tracked, &sources),
         health::preflight::probe(&state, after, &health, &numbers, &sources),
         services::preflight::probe(before, after),
-        connectivity::preflight::probe(before, after, &name, &addresses, &links, &pace, &mut found),
+        connectivity::preflight::probe(&state, after, &name, &addresses, &links, &pace, &mut found),
         connectivity::added_vips::probe(&state, after, &name, &links, &pace),
         cloud::preflight::probe(before, after, &name, &sources),
         client_probes::preflight(

@@ -106,10 +106,10 @@ pub fn parse_document(name: &str, toml: &str) -> (Option<Config>, Vec<Diagnostic
 
 /// Parses a profile, a ttl or `auto`.
 pub fn parse_timing(text: &str) -> anyhow::Result<TimingSetting> {
-    match humantime::parse_duration(text) {
-        Ok(ttl) => Ok(TimingSetting::of(Timing::with_ttl(ttl)?)),
-        Err(_) if text == "auto" => Ok(TimingSetting::Auto),
-        Err(_) => text
+    match crate::support::duration::parse_duration(text) {
+        Some(ttl) => Ok(TimingSetting::of(Timing::with_ttl(ttl)?)),
+        None if text == "auto" => Ok(TimingSetting::Auto),
+        None => text
             .parse()
             .map(TimingSetting::Profile)
             .map_err(|unknown| anyhow!("{unknown}; \"auto\" or a ttl such as \"750ms\" works too")),

@@ -2,6 +2,7 @@
 
 pub mod accounts;
 pub(crate) mod aws;
+pub mod duration;
 pub(crate) mod http;
 pub mod log;
 pub(crate) mod on_demand;

@@ -4,13 +4,13 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use leasehold_daemon::member::arbiter::fitness::{FitnessTest, RACES, check_new_connection};
-use leasehold_daemon::member::arbiter::{driver, for_director, route};
+use leasehold_daemon::member::arbiter::route::{self, Checked};
+use leasehold_daemon::member::arbiter::{driver, for_director};
 use leasehold_daemon::member::cluster_file::ClusterFile;
 use leasehold_dataplane::Sources;
-use leasehold_model::Role;
+use leasehold_model::{Condition, Role};
 use leasehold_node_config::document;
-use leasehold_node_core::changes::timing_measurement::is_claim_in_time;
-use leasehold_node_core::quorum::arbiter::Fault;
+use leasehold_node_core::quorum::arbiter::{Fault, slow_claim};
 
 use super::{DaemonReport, Finding};
 
@@ -48,8 +48,16 @@ async fn run_checks(path: &Path, report: Option<&DaemonReport>) -> Result<Vec<Fi
     let directors =
         Vec::from_iter(directors.map(|member| (member.name.clone(), member.address.clone())));
     let route = match route::check(setting, &config, &directors).await? {
-        true => "its address, next hop and DNS servers are neither a VIP nor a director",
-        false => "the command's route is unknown; make sure that it needs no VIP and no director",
+        Checked::Unresolved(fault) => return Err(fault),
+        Checked::Independent(Some(notice)) => warning(&notice),
+        Checked::Independent(None) => Finding::ok(
+            CHECK,
+            "its address, next hop and DNS servers are neither a VIP nor a director",
+        ),
+        Checked::Unknown => Finding::ok(
+            CHECK,
+            "the command's route is unknown; make sure that it needs no VIP and no director",
+        ),
     };
 
     check_new_connection(setting).await?;
@@ -61,7 +69,7 @@ async fn run_checks(path: &Path, report: Option<&DaemonReport>) -> Result<Vec<Fi
     let races = test.run_races(Some(end)).await?;
     let timing = report.and_then(|report| report.status.cluster.timing.as_ref());
     let ttl = timing.map_or(file.first_timing().ttl, |timing| Duration::from_millis(timing.ttl_ms));
-    Ok(vec![Finding::ok(CHECK, route), passed(races), claim_time(median, ttl)])
+    Ok(vec![route, passed(races), claim_time(median, ttl)])
 }
 
 fn passed(races: usize) -> Finding {
@@ -75,10 +83,9 @@ fn passed(races: usize) -> Finding {
 
 fn claim_time(median: Duration, ttl: Duration) -> Finding {
     let measured = format!("a claim takes {median:.1?}, and half the ttl is {:?}", ttl / 2);
-    if is_claim_in_time(median, ttl) {
-        return Finding::ok(CHECK, measured);
-    }
-    let risk =
-        "so the standby's death would interrupt the VIPs; use a quicker arbiter or a longer ttl";
-    Finding::warning(CHECK, format!("{measured}, {risk}"))
+    slow_claim(median, ttl).map_or(Finding::ok(CHECK, measured), |notice| warning(&notice))
+}
+
+fn warning(notice: &Condition) -> Finding {
+    Finding::warning(CHECK, format!("{}; {}", notice.reason, notice.code.remedy()))
 }

@@ -5,6 +5,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use leasehold_daemon::member::own_address;
 use leasehold_daemon::support::utc::utc;
+use leasehold_model::Role;
+use leasehold_node_core::observability::expired_witness;
 use leasehold_node_core::observability::status::Status;
 use leasehold_raft::identity::{Expiry, Identity, NodeRights, Settings};
 
@@ -33,7 +35,7 @@ const RENEWAL_OVERDUE: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// Reports the expiry dates of this node's certificate and of the CA certificate. Members still
 /// trust an expired CA, but other programs may not.
-pub(super) fn certificate(identity: &Identity, now: SystemTime) -> Finding {
+pub(super) fn certificate(identity: &Identity, role: Role, now: SystemTime) -> Finding {
     let Expiry { node, ca } = identity.expiry();
     let mut dates = format!("expires on {}; the CA certificate expires on {}", day(node), day(ca));
     if identity.trusted().len() > 1 {
@@ -41,6 +43,10 @@ pub(super) fn certificate(identity: &Identity, now: SystemTime) -> Finding {
     }
     if node > now + RENEWAL_OVERDUE {
         return Finding::ok("certificate", dates);
+    }
+    if role == Role::Witness && node <= now {
+        let text = format!("expired on {}; {}", day(node), expired_witness::REMEDY);
+        return Finding::failure("certificate", text);
     }
     let what = "check this machine's clock; a running daemon renews the certificate by itself";
     let verdict = if node > now { Verdict::Warning } else { Verdict::Failure };

@@ -108,7 +108,7 @@ pub(crate) async fn examine(
     let (settings, identity) = &node;
     found.push(Finding::ok("node", describe(settings)));
     found.push(identity::address(settings, report.as_ref().ok().map(|report| &report.status)));
-    found.push(identity::certificate(identity, SystemTime::now()));
+    found.push(identity::certificate(identity, settings.role, SystemTime::now()));
     found.extend(disk::examine(data_dir, settings));
     let report = match report {
         Ok(report) => report,

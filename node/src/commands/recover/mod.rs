@@ -116,8 +116,8 @@ fn others<'a>(settings: &Settings, state: &'a State) -> anyhow::Result<OtherMemb
     if settings.role == Role::Witness {
         bail!(
             "{name} is a witness, which can't hold VIPs or sign certificates; run recover on a \
-             director; if none is left, start this witness, save the output of `leasehold export \
-             --local`, and apply it to a new cluster"
+             director; if none is left, save the output of `leasehold export --local` here, \
+             and apply it to a new cluster"
         );
     }
     if !state.members.contains_key(node) {
@@ -287,7 +287,8 @@ fn swap(data_dir: &Path, old: &Settings, new: &Path, cluster: &str) -> anyhow::R
     File::open(parent)?.sync_all().with_context(|| format!("syncing {}", parent.display()))?;
     out::data(&format!(
         "{} is node 1 of the new cluster {cluster}; the old data is kept in {}; next: {}, then \
-         run `leasehold rejoin` on each other member that still runs, or empty its data directory",
+         run `leasehold rejoin` on each other member that still runs, and wipe the data directory \
+         of each lost host before Leasehold starts there",
         old.name,
         kept.display(),
         how_to_start(data_dir)

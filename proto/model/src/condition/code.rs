@@ -106,6 +106,10 @@ codes! {
         "choose another arbiter; see pair.md in the manual";
     ArbiterUntested, "arbiter_untested", Notice, [Arbiter],
         "wait until the test has ended";
+    ArbiterSlow, "arbiter_slow", Notice, [],
+        "use a quicker arbiter or a longer ttl";
+    ArbiterOnOtherNetwork, "arbiter_on_other_network", Notice, [],
+        "give the arbiter an address that is reached by the clients' network";
     SpareVoteLost, "spare_vote_lost", Warning, [Arbiter],
         "start or reconnect the other director";
     DynamicQuorum, "dynamic_quorum", Notice, [],
@@ -193,6 +197,8 @@ codes! {
         "check the service, the holder's firewall and its switch port";
     ClientCheckFailedBefore, "client_check_failed_before", Suspect, [],
         "repair that director, and the condition ends once the check has passed for 60 s";
+    DirectorUnproven, "director_unproven", Notice, [],
+        "repair that director, and try it with `leasehold move`";
     PingUnanswered, "ping_unanswered", Warning, [],
         "check the holder's firewall and switch port, or set `client_ping = false` if pings are \
          blocked on purpose";

@@ -16,6 +16,9 @@ pub struct Liveness {
     pub failed: BTreeMap<NodeId, BootNanos>,
     /// The failed members from which no renewal arrives, not even a bad one.
     pub silent: BTreeSet<NodeId>,
+    /// The members that renew, but have lacked the current configuration for a ttl, each with the log
+    /// index that it has applied.
+    pub outdated: BTreeMap<NodeId, u64>,
     /// See [`Renewer::cleared`](super::Renewer::cleared).
     pub cleared: u64,
     /// A spare is among the voters, and this director has lost its peer.

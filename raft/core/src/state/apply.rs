@@ -81,11 +81,10 @@ impl State {
             Command::Overrule { fork } => self.overrule(index, *fork),
             Command::Override { real_server, word } => self.set_override(real_server, *word),
             Command::Address { node, address } => self.change_address(*node, address),
-            Command::OwnRealServers { node, addresses } => {
-                self.set_own_real_servers(*node, addresses)
-            }
+            Command::OwnRealServers { node, addresses } => self.set_own_servers(*node, addresses),
             Command::SpareAddresses { node, addresses } => self.set_spares(*node, addresses),
             Command::Remove { node } => self.remove(index, at, *node),
+            Command::Withdraw { node, what } => self.withdraw(index, at, *node, *what),
             Command::Asked { command, .. } => self.change(index, at, command),
             Command::Record { news } => self.add_to_journal(news),
             Command::Retime { from, to, choice } => self.retime(index, (**from, **to), *choice),

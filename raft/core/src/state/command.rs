@@ -120,7 +120,7 @@ pub enum Command {
         node: NodeId,
         drained: bool,
     },
-    /// `leasehold member promote` and `demote`.
+    /// `leasehold member promote`, and `demote` before format 11.
     Vote {
         node: NodeId,
         votes: bool,
@@ -244,6 +244,20 @@ pub enum Command {
     Migration(MigrationChange),
     /// Since format 10.
     SpareVote(SpareChange),
+    /// Demote or remove a member, unless only witnesses would then vote. `Vote` and `Remove` lack
+    /// that check, so that old logs replay unchanged. Since format 11.
+    Withdraw {
+        node: NodeId,
+        what: Withdrawal,
+    },
+}
+
+/// What a [`Command::Withdraw`] takes from a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Withdrawal {
+    Vote,
+    Membership,
 }
 
 /// The result of applying an entry.

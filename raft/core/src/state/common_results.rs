@@ -1,33 +1,37 @@
-//! Remembers the results that tracked scripts have had on a holder and a standby together.
+//! Remembers the results that tracked items have had on a holder and a standby together.
 //!
 //! A check of a service passes on both. A check for a role, such as a database's primary, never does.
 
 use std::collections::BTreeSet;
 
-use leasehold_model::{Config, Revision, TrackScript};
+use leasehold_model::{Config, Revision, TrackedItem};
 
 use super::{Outcome, State};
 
-/// Each script's name, and whether it passed. Failures matter for scripts with `reverse`.
+/// Each item's [key](TrackedItem::key), and whether it passed. Failures matter for items with `reverse`.
 pub type CommonResults = BTreeSet<(String, bool)>;
+
+/// Whether some result is not that of a script. An earlier release would drop it.
+pub(super) fn has_other_items(results: &CommonResults) -> bool {
+    results.iter().any(|(key, _)| !TrackedItem::is_key_of_script(key))
+}
 
 impl State {
     pub(super) fn add_results(&mut self, at: Revision, results: &CommonResults) -> Outcome {
         if at != self.revision {
             return Outcome::Stale;
         }
-        let known = results.iter().filter(|(name, _)| self.config.scripts.contains_key(name));
+        let known =
+            results.iter().filter(|(key, _)| TrackedItem::find(&self.config, key).is_some());
         self.common_results.extend(known.cloned());
         Outcome::Done
     }
 
-    /// Forgets the scripts that `next` removes, or whose command it changes.
+    /// Forgets the items that `next` removes, or with which it checks something else.
     pub(super) fn forget_results_of_changed(&mut self, next: &Config) {
-        let is_same = |(old, new): (&TrackScript, &TrackScript)| {
-            old.script.command == new.script.command && old.script_at == new.script_at
-        };
-        self.common_results.retain(|(name, _)| {
-            self.config.scripts.get(name).zip(next.scripts.get(name)).is_some_and(is_same)
+        let config = &self.config;
+        self.common_results.retain(|(key, _)| {
+            TrackedItem::find(config, key).is_some_and(|item| item.is_unchanged(config, next))
         });
     }
 }

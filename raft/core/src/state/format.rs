@@ -4,6 +4,7 @@
 //! So each daemon announces at startup the latest format that it reads. An entry is proposed only
 //! once all members read its format.
 
+use super::common_results::has_other_items;
 use super::config_format::{
     format_of, format_of_change, global_needs_format_10, has_shared, need_format_8, needs_format_9,
 };
@@ -29,8 +30,15 @@ use crate::lease::Timing;
 ///    [`Command::AutoQuorum`], [`Command::CaughtUp`], [`Command::Yield`], a recovered cluster's
 ///    predecessor, transactions, unconfirmed changes, and events about forks;
 /// 10. [`Command::Forks`], [`Command::Overrule`], [`Command::ClientRecords`], checkpoints,
-///     alerts, migrations, spare votes, earlier predecessors, and outages that the new holder records.
-pub const FORMAT: u8 = 10;
+///     alerts, migrations, spare votes, earlier predecessors, and outages that the new holder records;
+/// 11. [`Command::Withdraw`], and common results of other tracked items than scripts.
+pub const FORMAT: u8 = 11;
+
+/// The first format with the common results of endpoints, processes and files.
+pub const ITEM_RESULTS: u8 = 11;
+
+/// The first format with [`Command::Withdraw`].
+pub(super) const WITHDRAWALS: u8 = 11;
 
 /// The first format in which a fork closes only what is contested.
 pub const VERDICTS: u8 = 10;
@@ -95,6 +103,8 @@ impl Command {
     #[must_use]
     pub fn format(&self) -> u8 {
         match self {
+            Self::Withdraw { .. } => WITHDRAWALS,
+            Self::Asked { command, .. } if let Self::Withdraw { .. } = &**command => WITHDRAWALS,
             Self::Forks(_) | Self::Overrule { .. } => VERDICTS,
             Self::Asked { command, .. } if let Self::Overrule { .. } = &**command => VERDICTS,
             Self::Migration(_) => MIGRATION,
@@ -107,6 +117,7 @@ impl Command {
             Self::Asked { command, .. } if let Self::Confirm { .. } = &**command => SAFE_CHANGES,
             Self::AutoQuorum | Self::CaughtUp { .. } | Self::Yield { .. } => LINEAGE,
             Self::Asked { command, .. } if **command == Self::AutoQuorum => LINEAGE,
+            Self::CommonResults { results, .. } if has_other_items(results) => ITEM_RESULTS,
             Self::Pause(_) | Self::CommonResults { .. } => LINEAGE,
             Self::Asked { command, .. } if let Self::Pause(_) = &**command => LINEAGE,
             Self::SpareVote(_) => SPARE_VOTE,
@@ -189,6 +200,9 @@ impl State {
     /// The earliest format that holds this state.
     #[must_use]
     pub fn format(&self) -> u8 {
+        if has_other_items(&self.common_results) {
+            return ITEM_RESULTS;
+        }
         if self.forks.is_some() || self.predecessors().nth(1).is_some() {
             return VERDICTS;
         }

@@ -332,6 +332,7 @@ impl State {
             Command::Migration(MigrationChange::Arm { .. }) => OperatorAction::SwitchFromKeepalived,
             Command::Credentials(change) => change.action(),
             Command::Remove { node } => OperatorAction::Remove { node: name(node) },
+            Command::Withdraw { node, what } => what.action(name(node)),
             Command::Override { real_server, word } => OperatorAction::RealServer {
                 virtual_server: real_server.virtual_server(),
                 real_server: real_server.address.to_string(),

@@ -2,13 +2,23 @@
 
 use leasehold_model::{NodeId, Role};
 
-use super::{FIRST, Member, Outcome, State};
+use super::format::WITHDRAWALS;
+use super::{Command, FIRST, Member, OperatorAction, Outcome, State, Withdrawal};
 
 impl Member {
     /// A member that has never started.
     pub(super) fn new(name: &str, address: &str, role: Role) -> Self {
         let (name, address) = (name.to_owned(), address.to_owned());
         Self { name, address, role, drained: false, votes: true, incarnation: 0, format: FIRST }
+    }
+}
+
+impl Withdrawal {
+    pub(super) fn action(self, node: String) -> OperatorAction {
+        match self {
+            Self::Vote => OperatorAction::Demote { node },
+            Self::Membership => OperatorAction::Remove { node },
+        }
     }
 }
 
@@ -100,6 +110,49 @@ impl State {
             self.pins.retain(|_, pinned| *pinned != node);
         }
         Outcome::Done
+    }
+
+    /// The reason why `node` must keep its vote, if the other voters are all witnesses.
+    #[must_use]
+    pub fn last_director_refusal(&self, node: NodeId) -> Option<String> {
+        let others = || self.members.iter().filter(|(id, member)| **id != node && member.votes);
+        let is_last = self.role_of(node) == Some(Role::Director)
+            && others().count() > 0
+            && others().all(|(id, _)| self.leads_as_last_resort(*id));
+        is_last.then(|| {
+            format!(
+                "{} is the last director that votes, and a witness can't change the cluster; \
+                 promote another director, or remove the witness first",
+                self.name_of(node)
+            )
+        })
+    }
+
+    /// The command that demotes or removes `node`, in a format that every member reads.
+    ///
+    /// # Errors
+    /// If `node` is the last director that votes. Before format 11, this is the last check of that.
+    pub fn withdrawal(&self, node: NodeId, what: Withdrawal) -> Result<Command, String> {
+        match (self.last_director_refusal(node), what) {
+            (Some(why), _) => Err(why),
+            _ if self.common_format() >= WITHDRAWALS => Ok(Command::Withdraw { node, what }),
+            (None, Withdrawal::Vote) => Ok(Command::Vote { node, votes: false }),
+            (None, Withdrawal::Membership) => Ok(Command::Remove { node }),
+        }
+    }
+
+    pub(super) fn withdraw(
+        &mut self,
+        index: u64,
+        at: u64,
+        node: NodeId,
+        what: Withdrawal,
+    ) -> Outcome {
+        match (self.last_director_refusal(node), what) {
+            (Some(why), _) => Outcome::Refused(why),
+            (None, Withdrawal::Vote) => self.vote(node, false),
+            (None, Withdrawal::Membership) => self.remove(index, at, node),
+        }
     }
 
     pub(super) fn vote(&mut self, node: NodeId, votes: bool) -> Outcome {

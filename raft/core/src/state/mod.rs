@@ -51,15 +51,15 @@ use serde::{Deserialize, Serialize};
 pub use alerts::{ALERTS_KEPT, Alert, AlertLog};
 pub use claims::{Claim, Claims};
 pub use client_checks::{ClientRecord, ClientRecords};
-pub use command::{Command, Entry, Outcome};
+pub use command::{Command, Entry, Outcome, Withdrawal};
 pub use common_results::CommonResults;
 pub use credentials::{Client, Clients, CredentialChange, token_id};
 pub use draft::{Draft, NextStep, Part, is_small};
 pub use event::{Event, EventKind, JournalRecord, Move, MoveDetails, OperatorAction};
 pub use forks::{ForkId, Forks, RECOVER_COMMANDS, Verdict, VerdictKind, Winner};
 pub use format::{
-    ALERTS, CHANGES, CLIENT_RECORDS, CREDENTIALS, EVENTS, FIRST, FORMAT, LINEAGE, OUTAGES,
-    SPARE_VOTE, VERDICTS, VOTER_RENEWALS,
+    ALERTS, CHANGES, CLIENT_RECORDS, CREDENTIALS, EVENTS, FIRST, FORMAT, ITEM_RESULTS, LINEAGE,
+    OUTAGES, SPARE_VOTE, VERDICTS, VOTER_RENEWALS,
 };
 pub use history::{
     BYTES_KEPT, History, MESSAGE_MAX, Note, Origin, REVISIONS_KEPT, RevisionNotFound, RevisionView,

@@ -24,7 +24,7 @@ impl State {
         self.members.values().filter(|member| member.role == Role::Director).count() > 1
     }
 
-    pub(super) fn set_own_real_servers(&mut self, node: NodeId, addresses: &[IpAddr]) -> Outcome {
+    pub(super) fn set_own_servers(&mut self, node: NodeId, addresses: &[IpAddr]) -> Outcome {
         if self.role_of(node) != Some(Role::Director) {
             return Outcome::Refused(format!("node {node} is not a director"));
         }

@@ -46,6 +46,7 @@ impl Command {
             | Self::Admit { .. }
             | Self::Enrol { .. }
             | Self::Remove { .. }
+            | Self::Withdraw { .. }
             | Self::Override { .. }
             | Self::OwnRealServers { .. }
             | Self::Asked { .. }

@@ -7,6 +7,7 @@
 mod added_vips;
 mod compare;
 mod interfaces;
+mod member_routes;
 mod moves;
 mod network;
 mod preflight;
@@ -24,6 +25,7 @@ use serde::{Deserialize, Serialize};
 pub use added_vips::{LinkVips, added_vips};
 pub use compare::changes;
 pub use interfaces::missing_interfaces;
+pub use member_routes::{MemberRoutes, RoutingChange};
 pub use moves::ClusterView;
 pub(crate) use moves::holders;
 pub use network::HostNetwork;

@@ -25,6 +25,8 @@ pub struct Findings {
     pub report: MemberReport,
     /// The VIPs that clients would no longer reach on this director, and why.
     pub cut_off: BTreeMap<IpAddr, String>,
+    /// The members that this director would no longer reach as a holder, and why.
+    pub lost_members: BTreeMap<String, String>,
     /// The names of the changed virtual servers that this director can't serve now.
     pub pools_down_before: BTreeSet<String>,
     /// The changed virtual servers that it could not serve afterwards, and why.
@@ -97,6 +99,19 @@ impl Transition<'_> {
         judgement.outages.extend(taken_from_strangers(all));
         judgement.outages.extend(taken_from_neighbours(all));
         judgement
+            .outages
+            .extend(all.iter().filter_map(|(node, found)| self.isolation(*node, found)));
+        judgement
+    }
+
+    /// A standby counts too: it would be cut off by the next failover.
+    fn isolation(&self, node: NodeId, found: &Findings) -> Option<String> {
+        let why = found.lost_members.values().next()?;
+        Some(format!(
+            "as the holder, {} would be cut off from {} ({why}, so add a route to the members there)",
+            Director::name_of(self.cluster_after.directors, node),
+            Vec::from_iter(found.lost_members.keys().cloned()).join(", ")
+        ))
     }
 
     /// The report that `director` would send instead of `now`.

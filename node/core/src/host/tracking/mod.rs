@@ -38,7 +38,7 @@ pub use debounce::{Quorum, Streak};
 pub use links::Links;
 pub(crate) use links::{LINK, is_service_check};
 pub use parse::{ProcessName, content_warning, number};
-pub use steady::Steadiness;
+pub use steady::{Steadiness, WatchedResults};
 
 /// The current state of everything that this director tracks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -478,7 +478,7 @@ impl Evaluator<'_> {
 
 /// The effective weight and `reverse`. The weight in the `track_*` entry (`own`) overrides the
 /// weight in `definition`. `reverse` applies if either sets it.
-fn weight(own: Weight, definition: Weight, default: i16) -> (i64, bool) {
+pub(crate) fn weight(own: Weight, definition: Weight, default: i16) -> (i64, bool) {
     let weight = own.weight.or(definition.weight).unwrap_or(default);
     (i64::from(weight), own.reverse || definition.reverse)
 }

@@ -3,7 +3,7 @@
 
 use leasehold_model::{Config, Tracking};
 
-use super::{ENDPOINT, Evaluator, Item, ItemState, SCRIPT, combined, weight};
+use super::{ENDPOINT, Evaluator, Facts, Item, ItemState, SCRIPT, combined, weight};
 
 /// The HTTP status by which a server denies a role. Any other is an error.
 const ROLE_DENIED: u16 = 503;
@@ -25,6 +25,14 @@ pub(super) fn role_checks(config: &Config, director: &str) -> Tracking {
     all
 }
 
+impl Facts {
+    /// Whether the server of a failed HTTP endpoint has responded as if it only lacked a role.
+    pub(super) fn may_deny_role(&self, endpoint: &str) -> bool {
+        !self.silent_endpoints.contains(endpoint)
+            && self.failed_statuses.get(endpoint).is_none_or(|status| *status == ROLE_DENIED)
+    }
+}
+
 impl Evaluator<'_> {
     pub(super) fn checks_role(&self, item: &Item<'_>) -> bool {
         self.instance.follow_role && item.weight == 0 && [SCRIPT, ENDPOINT].contains(&item.kind)
@@ -37,18 +45,14 @@ impl Evaluator<'_> {
             (SCRIPT, true) => self.roles.scripts.contains_key(item.name),
             (ENDPOINT, true) => self.roles.endpoints.contains_key(item.name),
             (ENDPOINT, false) => {
-                self.facts
-                    .failed_statuses
-                    .get(item.name)
-                    .is_none_or(|status| *status == ROLE_DENIED)
-                    && self.is_refused_by_server_with_role(item.name)
+                self.facts.may_deny_role(item.name) && self.has_server_with_role(item.name)
             }
             _ => false,
         }
     }
 
-    /// Whether the endpoint's HTTP server responds, and does not deny a role at another URL.
-    fn is_refused_by_server_with_role(&self, name: &str) -> bool {
+    /// Whether the endpoint's HTTP server does not deny a role at another URL.
+    fn has_server_with_role(&self, name: &str) -> bool {
         let server = |name: &str| {
             let endpoint = self.config.endpoints.get(name)?;
             let url = endpoint.url_of(self.director);
@@ -60,6 +64,6 @@ impl Evaluator<'_> {
         };
         let mut servers =
             self.roles.endpoints.keys().filter(may_pass).filter_map(|role| server(role));
-        !self.facts.silent_endpoints.contains(name) && servers.any(|at| Some(at) == server(name))
+        servers.any(|at| Some(at) == server(name))
     }
 }

@@ -24,6 +24,7 @@ mod propose;
 mod reports;
 mod retime;
 mod schedule;
+mod silent_holders;
 mod standings;
 #[cfg(test)]
 mod tests;

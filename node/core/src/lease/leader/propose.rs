@@ -8,7 +8,7 @@ use leasehold_raft_core::state::{CLIENT_RECORDS, Cause, Command, LINEAGE, Retiri
 use super::in_flight::{Change, Subject};
 use super::{GRACE_TTLS, Leader, LeaderCommand, Leases, PlacementInput, Reply, Settled};
 use crate::lease::member::yields;
-use crate::observability::cluster_health::scripts::new_common_results;
+use crate::observability::cluster_health::tracked_items::new_common_results;
 use crate::placement::{self, Decision, Director, PlacementSlot};
 
 /// The maximum number of changes in one entry. That is about 50 kB, which does not delay heartbeats
@@ -38,7 +38,8 @@ impl Leader {
         let state = &self.state.clone();
         self.retire(state, now);
         let input = PlacementInput::new(state, &self.reports, |group, _| self.is_over(group, now));
-        let (directors, slots) = (input.directors(), input.slots());
+        let (directors, mut slots) = (input.directors(), input.slots());
+        let relief = self.relieve_silent_holders(&directors, &mut slots, now);
         let placement = self.placer.place(&directors, &slots, self.node, now);
         let (records, wait) = match state.common_format() >= CLIENT_RECORDS {
             true => placement::review_client_records(&directors, &slots, self.node, |group| {
@@ -77,7 +78,7 @@ impl Leader {
         let (spared, needed): (Vec<_>, Vec<_>) =
             new.partition(|decision| self.can_be_renewed(decision, now));
         let recheck = spared.first().map(|_| now.after(self.timing.renew_interval));
-        let timers = [placement.wake, recheck, wait.map(|wait| now.after(wait))];
+        let timers = [placement.wake, recheck, relief, wait.map(|wait| now.after(wait))];
         let wake = over.filter(|due| *due > now).chain(timers.into_iter().flatten()).min();
         let changes: Vec<Change> = needed
             .into_iter()

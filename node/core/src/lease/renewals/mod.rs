@@ -45,6 +45,9 @@ pub struct Renewals {
     latest_grants: BTreeMap<NodeId, (u64, BootNanos)>,
     /// The last renewal that got a promise from this voter, for each node.
     answered: BTreeMap<NodeId, RenewalId>,
+    /// For each member whose renewals lack the current configuration: its applied index, and when it
+    /// first sent that index.
+    outdated: BTreeMap<NodeId, (u64, BootNanos)>,
     last_sent: Renewal,
     /// How many renewals in a row have got no reply from a quorum.
     unanswered: u32,
@@ -77,6 +80,7 @@ impl Renewals {
             holdings: Holdings::default(),
             latest_grants: BTreeMap::new(),
             answered: BTreeMap::new(),
+            outdated: BTreeMap::new(),
             last_sent: Renewal::default(),
             unanswered: 0,
             is_urgent: true,
@@ -142,6 +146,10 @@ impl Renewals {
             self.detector.handle_deaf(from, is_deaf, now);
             self.detector.handle_last_heard(&renewal.last_heard, now);
             self.voter.promise(from, now);
+            let unmoved = self.outdated.remove(&from).filter(|(at, _)| *at == renewal.applied);
+            if renewal.applied < self.state.revision.0 {
+                self.outdated.insert(from, unmoved.unwrap_or((renewal.applied, now)));
+            }
         }
         Some(Promise { renewal: renewal.id, must_know, clearance: self.clearance() })
     }
@@ -237,11 +245,15 @@ impl Renewals {
         let silent = failed.keys().copied().filter(|node| self.detector.is_silent(*node, now));
         let (silent, cleared) = (silent.collect(), self.renewer.cleared());
         let has_bad_renewal = self.detector.has_bad_renewal(now);
+        let outdated = self.outdated.iter().filter(|(node, (_, since))| {
+            now.since(*since) >= self.timing.ttl && !self.detector.is_silent(**node, now)
+        });
         Liveness {
             has_quorum: self.has_quorum(now),
             has_bad_renewal,
             failed,
             silent,
+            outdated: outdated.map(|(node, (applied, _))| (*node, *applied)).collect(),
             cleared,
             misses_peer: self.misses_peer_from().is_some_and(|at| at <= now),
             uses_spare_vote,

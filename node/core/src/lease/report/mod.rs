@@ -20,7 +20,7 @@ use std::net::IpAddr;
 
 use leasehold_model::{
     AttachmentStatus, BootNanos, ClientView, Code, Condition, Connectivity, Down, ForeignRouter,
-    MemberReport, NodeId, OtherClusters, Problem, Revision, ScriptResult, Since, Tag,
+    ItemResult, MemberReport, NodeId, OtherClusters, Problem, Revision, Since, Tag,
 };
 
 use crate::host::tracking::Verdict;
@@ -66,7 +66,7 @@ pub enum Fact {
         /// The latest revision for whose checks the leader waits, as it does with a new group.
         awaited: Revision,
     },
-    Scripts(BTreeMap<String, ScriptResult>),
+    Items(BTreeMap<String, ItemResult>),
     Binding {
         failures: BTreeMap<String, Problem>,
         untested: BTreeSet<String>,
@@ -113,6 +113,9 @@ pub enum Fact {
     Arbiter(Option<Condition>),
     /// Why the arbiter is not approved.
     ArbiterTest(Option<Condition>),
+    /// A weakness of an arbiter with which the pair arms all the same, or its end.
+    ArbiterNotice(Code, Option<Condition>),
+    DelaysFailback(bool),
     /// The secret of the cluster file.
     Secret {
         fingerprint: Option<u64>,
@@ -208,6 +211,8 @@ impl ReportWriter {
             Fact::FileNotApplied(found) => self.replace_found(&[Code::FileNotApplied], found),
             Fact::Arbiter(found) => self.handle_arbiter(found, self.arbiter_test.clone()),
             Fact::ArbiterTest(found) => self.handle_arbiter(self.arbiter_calls.clone(), found),
+            Fact::ArbiterNotice(code, found) => self.replace_found(&[code], found),
+            Fact::DelaysFailback(delays) => set(&mut report.delays_failback, delays),
             Fact::ClusterFile(why) => self.replace_of_member(Code::ClusterFile, why),
             Fact::Secret { fingerprint, fault } => {
                 let codes = [Code::WitnessSecret, Code::SecretsDiffer];
@@ -219,7 +224,7 @@ impl ReportWriter {
                 let all = all.iter().map(|(instance, found)| (instance.as_deref(), found.clone()));
                 self.replace(&[Code::Fork, Code::ForkLost], all)
             }
-            Fact::Scripts(results) => set(&mut report.scripts, results),
+            Fact::Items(results) => set(&mut report.items, results),
             Fact::UnreachedVoters(voters) => set(&mut report.unreached_voters, voters),
             Fact::Stopping => set(&mut report.stopping, true),
         }

@@ -207,6 +207,15 @@ impl Observation<'_> {
             && self.alerts_within(SPACING_MS).next().is_some()
     }
 
+    /// Where the first instance of a condition is now. A member without a quorum does not know.
+    fn holder_of(&self, found: &ListedCondition) -> Option<String> {
+        let name = found.instances.first().filter(|_| !self.has(Code::NoQuorum))?;
+        let instance = self.state.config.instances.get(name).filter(|own| !own.shared)?;
+        let holder = self.state.leases.get(self.state.groups.get(name)?)?.holder?;
+        let vip = instance.vips().next()?.address;
+        Some(format!("{name} ({vip}) is held by {}.", self.state.name_of(holder)))
+    }
+
     fn alert(&self, faults: Faults) -> Alert {
         let verdict = faults.values().copied().max().unwrap_or(HealthVerdict::Ok);
         let is_told =
@@ -215,7 +224,10 @@ impl Observation<'_> {
         let summary = told.first().map_or_else(|| "well again".to_owned(), |first| first.cause());
         // The headline may count a fault that is too young to be told.
         let headline = (verdict == self.health.verdict).then(|| self.health.headline.clone());
-        let listed = told.iter().take(LINES_MAX).map(|found| {
+        let holder = told.first().and_then(|first| self.holder_of(first));
+        let unproven =
+            self.health.conditions.iter().filter(|own| own.code == Code::DirectorUnproven);
+        let listed = told.iter().copied().chain(unproven).take(LINES_MAX).map(|found| {
             format!(
                 "{}\nWhat to do: {}",
                 shortened(&found.cause(), LINE_BYTES),
@@ -233,7 +245,7 @@ impl Observation<'_> {
             verdict,
             is_own_view: self.has(Code::NoQuorum),
             summary: shortened(&summary, SUMMARY_BYTES),
-            lines: headline.into_iter().chain(listed).chain(more).collect(),
+            lines: headline.into_iter().chain(listed).chain(more).chain(holder).collect(),
             faults,
             undelivered: Channel::all(&self.state.config.global.alerts).into_keys().collect(),
             omits_local_channels: false,

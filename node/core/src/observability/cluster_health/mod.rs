@@ -4,15 +4,17 @@
 mod absences;
 mod flapping;
 mod own_report;
-pub(crate) mod scripts;
 mod secrets;
 mod survey;
+pub(crate) mod tracked_items;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{Code, Condition, Severity};
 use serde::{Deserialize, Serialize};
+
+use super::margin::UnprovenMargin;
 
 pub use absences::is_joining;
 pub use flapping::flapping;
@@ -149,6 +151,8 @@ pub struct LeaderFindings {
     pub needed_voters: BTreeSet<String>,
     /// How many directors may fail before some instance has no director that serves all of it.
     pub spare_directors: Option<usize>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unproven: Option<UnprovenMargin>,
 }
 
 impl LeaderFindings {
@@ -205,14 +209,29 @@ impl ClusterHealth {
             Some(found) => found.spare_directors.into_iter().chain([found.spare_voters]).min(),
             None => None,
         };
-        let headline = headline(verdict, survives, &conditions, instances);
+        let unproven = leader.filter(|_| has_quorum).and_then(|found| found.unproven.as_ref());
+        let margin = survives.map(|count| describe_margin(count, unproven));
+        let headline = headline(verdict, margin, &conditions, instances);
         Self { verdict, survives, headline, conditions }
+    }
+}
+
+fn describe_margin(certain: usize, unproven: Option<&UnprovenMargin>) -> String {
+    match (certain, unproven) {
+        (_, Some(UnprovenMargin { spare_directors, directors })) => {
+            let names = Vec::from_iter(directors.iter().cloned()).join(" and ");
+            let margin = describe_margin(*spare_directors, None);
+            format!("{margin} only if the unproven {names} can serve")
+        }
+        (0, None) => "one more failure can cause an outage".to_owned(),
+        (1, None) => "survives 1 more failure".to_owned(),
+        (count, None) => format!("survives {count} more failures"),
     }
 }
 
 fn headline(
     verdict: HealthVerdict,
-    survives: Option<usize>,
+    margin: Option<String>,
     conditions: &[ListedCondition],
     instances: usize,
 ) -> String {
@@ -230,16 +249,14 @@ fn headline(
     let unheld = unheld.flat_map(|condition| &condition.instances);
     let left = unheld.filter(|name| !unserved.contains(name)).count();
     let served = instances.saturating_sub(unserved.len() + left);
-    let (word, margin) = (verdict.keyword(), survives.filter(|_| verdict != HealthVerdict::Down));
+    let (word, margin) = (verdict.keyword(), margin.filter(|_| verdict != HealthVerdict::Down));
     if conditions.iter().any(|condition| condition.code == Code::Migration) {
         return format!("{word}: rehearsing; {served} of {instances} instances left to keepalived");
     }
     let margin = match margin {
         _ if left > 0 => format!("; {left} left to another router"),
         None => String::new(),
-        Some(0) => "; one more failure can cause an outage".to_owned(),
-        Some(1) => "; survives 1 more failure".to_owned(),
-        Some(count) => format!("; survives {count} more failures"),
+        Some(margin) => format!("; {margin}"),
     };
     format!("{word}: {served} of {instances} instances served{margin}")
 }

@@ -1,39 +1,54 @@
 //! Lists the conditions of all members, from the same candidacies that placement uses.
 
 use std::cell::OnceCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{
-    Code, Condition, Config, ConnectivityFault, MemberReport, RealName, Role, Severity, Tag,
-    VirtualServer,
+    Code, Condition, Config, ConnectivityFault, MemberReport, NodeId, RealName, Role, Severity,
+    Tag, VirtualServer,
 };
 use leasehold_raft_core::state::State;
 
-use super::scripts::lacks_common_result;
+use super::tracked_items::{GroupItems, Meaning};
 use super::{Collector, LeaderFindings};
+use crate::observability::margin::{DirectorMargin, Loss, Takeover, missed_voter};
 use crate::observability::real_servers::UNPROVEN;
 use crate::placement::{
     Candidacy, Clients, Director, Foreign, Lag, PlacementSlot, member_conditions,
 };
 
-/// `slots` has each group with its candidacies, in the order of `directors`.
+/// `slots` has each group with its candidacies, in the order of `directors`, and with its successors.
 pub(crate) fn survey<'a>(
     state: &State,
     directors: &[Director<'a>],
-    slots: impl Iterator<Item = (&'a PlacementSlot<'a>, &'a [Candidacy])>,
+    slots: impl Iterator<Item = (&'a PlacementSlot<'a>, &'a [Candidacy], Vec<NodeId>)>,
 ) -> LeaderFindings {
     let (mut found, mut holders) = (Collector::default(), BTreeSet::new());
-    // For each group or shared instance: how many directors could serve all of it.
-    let mut able: Vec<(&str, usize)> = Vec::new();
-    for (slot, candidacies) in slots {
+    let mut margin = DirectorMargin::default();
+    // For each shared instance: the directors that serve it.
+    let mut shares: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+    for (slot, candidacies, succession) in slots {
         let all = directors.iter().zip(candidacies).filter(|(director, _)| {
             director.role == Role::Director && slot.owner.is_none_or(|node| node == director.node)
         });
         let all: Vec<_> = all.filter(|(_, own)| !own.has(Code::NeverHolds)).collect();
+        let mut takeovers = Vec::new();
         for (director, candidacy) in &all {
-            let names = || slot.members.iter().map(|(name, _)| *name);
-            for condition in of_group(state, director, candidacy, slot, &all) {
-                found.add(Some(director.name), names(), condition);
+            let listed = of_group(state, director, candidacy, slot, &all);
+            if slot.owner.is_none()
+                && slot.holder == Some(director.node)
+                && listed.iter().any(is_failed_item)
+            {
+                // The group stays on this holder if another member fails.
+                margin.add_group(&[]);
+            }
+            takeovers.push((*director, takeover(candidacy, slot, &listed)));
+            for condition in listed {
+                found.add(
+                    Some(director.name),
+                    slot.members.iter().map(|(name, _)| *name),
+                    condition,
+                );
             }
         }
         if let Some(clients) = Clients::of(directors, slot) {
@@ -41,15 +56,42 @@ pub(crate) fn survey<'a>(
                 found.add(Some(clients.holder.name), [failure.instance], failure.condition);
             }
         }
-        let count = all.iter().filter(|(_, own)| could_serve(own, slot)).count();
-        match able.last_mut().filter(|(name, _)| slot.owner.is_some() && *name == slot.name) {
-            Some((_, shares)) => *shares += count,
-            None => able.push((slot.name, count)),
+        if slot.owner.is_some() {
+            let serving = takeovers.iter().filter(|(_, takeover)| *takeover == Takeover::Serves);
+            shares
+                .entry(slot.name)
+                .or_default()
+                .extend(serving.map(|(own, takeover)| (own.name, *takeover)));
+        } else {
+            margin.add_group(&in_order(takeovers, slot, &succession));
         }
         holders.extend(slot.members.iter().filter_map(|(name, _)| Some((slot.holder?, *name))));
     }
+    shares.values().for_each(|serving| margin.add_group(serving.get(1..).unwrap_or_default()));
     super::secrets::compare(directors, &mut found);
     crate::changes::migration::add_unserved(state, directors, &mut found);
+    add_members(state, directors, &holders, &mut found);
+    let needed =
+        directors.iter().filter(|voter| Director::is_needed_for_quorum(directors, voter.node));
+    let spare_voters =
+        if has_single_link(directors) { 0 } else { Director::spare_voters(directors) };
+    LeaderFindings {
+        is_armed: Director::are_armed(directors),
+        needed_voters: needed.map(|voter| voter.name.to_owned()).collect(),
+        conditions: found.into_list(),
+        spare_voters,
+        spare_directors: margin.certain,
+        unproven: margin.unproven(spare_voters),
+    }
+}
+
+/// Lists what concerns whole members. `holders` has each instance with its holder.
+fn add_members<'a>(
+    state: &State,
+    directors: &[Director<'a>],
+    holders: &BTreeSet<(NodeId, &str)>,
+    found: &mut Collector<'a>,
+) {
     let (config, vips) = (&state.config, OnceCell::new());
     for director in directors {
         let holds = |server: &VirtualServer| {
@@ -67,27 +109,48 @@ pub(crate) fn survey<'a>(
             found.add(Some(director.name), [], condition);
         }
     }
-    let needed =
-        directors.iter().filter(|voter| Director::is_needed_for_quorum(directors, voter.node));
-    LeaderFindings {
-        is_armed: Director::are_armed(directors),
-        needed_voters: needed.map(|voter| voter.name.to_owned()).collect(),
-        conditions: found.into_list(),
-        spare_voters: Director::spare_voters(directors),
-        spare_directors: able.iter().map(|(_, count)| count.saturating_sub(1)).min(),
-    }
 }
 
-/// A standby counts, because it gets the role if the holder fails. A primary does not become a
-/// replica in that way.
-fn could_serve(candidacy: &Candidacy, slot: &PlacementSlot<'_>) -> bool {
+fn is_failed_item(listed: &Condition) -> bool {
+    listed.code == Code::TrackingWarning && listed.severity > Severity::Notice
+}
+
+/// What clients can expect of a director if the holder fails. `listed` is from [`of_group`].
+fn takeover(candidacy: &Candidacy, slot: &PlacementSlot<'_>, listed: &[Condition]) -> Takeover {
     let follows_role = slot.members.iter().any(|(_, instance)| instance.follow_role);
-    !candidacy.has(Code::ClientCheckFailedBefore)
-        && candidacy.conditions.iter().all(|found| {
-            let is_doubt = found.code == Code::CloudAttachFailed;
-            found.severity < if is_doubt { Severity::Warning } else { Severity::Impaired }
-                || (found.code == Code::RoleStandby && follows_role)
-        })
+    // A bar counts even if it is listed as a notice, or only for the whole member.
+    let bars = candidacy.conditions.iter().filter(|found| found.severity >= Severity::Impaired);
+    let judge = |found: &Condition| {
+        Takeover::after(Loss::Failure { follows_role }, found.code, found.severity)
+    };
+    listed.iter().chain(bars).map(judge).max().unwrap_or_default()
+}
+
+/// The group's successors. Those that are not eligible yet, as they lack a role, come last.
+fn in_order<'a>(
+    mut all: Vec<(&Director<'a>, Takeover)>,
+    slot: &PlacementSlot<'_>,
+    succession: &[NodeId],
+) -> Vec<(&'a str, Takeover)> {
+    all.sort_by_key(|(director, takeover)| {
+        let place = succession.iter().position(|node| *node == director.node);
+        (slot.holder != Some(director.node), place.unwrap_or(usize::MAX), *takeover)
+    });
+    // The first holds the group, or is about to.
+    all.into_iter().skip(1).map(|(director, takeover)| (director.name, takeover)).collect()
+}
+
+/// Whether some director reaches a majority only while one particular other voter runs.
+fn has_single_link(members: &[Director<'_>]) -> bool {
+    let voters = || members.iter().filter(|member| member.votes);
+    voters().any(|lost| {
+        let left = voters().filter(|voter| voter.node != lost.node && voter.report.is_some());
+        let left = Vec::from_iter(left.map(|voter| &voter.node));
+        let directors =
+            members.iter().filter(|own| own.node != lost.node && own.role == Role::Director);
+        let mut reports = directors.filter_map(|director| director.report);
+        reports.any(|own| missed_voter(&left, voters().count(), &own.unreached_voters).is_some())
+    })
 }
 
 fn of_member(director: &Director<'_>) -> impl Iterator<Item = Condition> {
@@ -129,17 +192,18 @@ pub(super) fn of_group(
 ) -> Vec<Condition> {
     let holds = slot.holder == Some(director.node);
     let own = candidacy.conditions.iter().filter(|condition| !condition.code.has(Tag::OfMember));
-    let is_broken = || {
-        let holder = all.iter().find(|(other, _)| slot.holder == Some(other.node));
-        holder.is_some_and(|(holder, _)| lacks_common_result(state, slot, holder, director))
-    };
+    let items = GroupItems { state, slot, all };
     // Without a pause, the failed check would move the VIP to such a director.
     let has_sound_rival = || {
         let mut sound = all.iter().filter(|(_, rival)| !rival.has(Code::TrackingWarning));
         sound.any(|(_, rival)| rival.rank.fitness() > candidacy.rank.fitness())
     };
     let judge = |condition: &Condition| {
+        let failures = [Code::ScriptFailed, Code::TrackingFault, Code::TrackingWarning];
+        let meaning =
+            failures.contains(&condition.code).then(|| items.meaning(director, condition));
         let severity = match condition.code {
+            _ if meaning == Some(Meaning::HasOtherRole) => return None,
             _ if holds && refuses_clients(condition) => Severity::Down,
             Code::TrackingFault | Code::ScriptFailed | Code::RoleStandby
                 if holds && slot.paused =>
@@ -151,7 +215,7 @@ pub(super) fn of_group(
             Code::TrackingWarning if holds => condition.severity.max(Severity::Warning),
             Code::TrackingWarning if condition.severity == Severity::Notice => return None,
             _ if condition.is_firewall_guess() => Severity::Notice,
-            code if follows_a_role(code, slot, all) && !is_broken() => Severity::Notice,
+            _ if meaning == Some(Meaning::LacksRole) => Severity::Notice,
             Code::RoleClaimed => {
                 let claims = all
                     .iter()
@@ -171,7 +235,27 @@ pub(super) fn of_group(
         Some(condition.clone().with_severity(severity))
     };
     let causes = own.filter(|condition| !candidacy.is_consequence(condition));
-    worst_of_each(causes.filter_map(judge).chain(unranked(director, candidacy, slot)).collect())
+    let listed = causes.filter_map(judge).chain(unranked(director, candidacy, slot));
+    let derived =
+        [items.lowered_priority(director, candidacy), unproven(director, candidacy, slot)];
+    worst_of_each(listed.chain(derived.into_iter().flatten()).collect())
+}
+
+/// The notice that remains of a failed client check, once the check is steady on another director.
+fn unproven(
+    director: &Director<'_>,
+    own: &Candidacy,
+    slot: &PlacementSlot<'_>,
+) -> Option<Condition> {
+    let is_unproven = slot.holder != Some(director.node)
+        && slot.client_check_failures.contains(&director.node)
+        && !own.has(Code::ClientCheckFailedBefore);
+    let (instance, _) = slot.members.first().filter(|_| is_unproven)?;
+    let why = "it is unproven, since the client check failed when it last held the instance";
+    Some(Condition::new(Code::DirectorUnproven, why).with_remedy(format!(
+        "repair it, try it with `leasehold move {instance} --to {}`, and then run `leasehold unpin {instance}`",
+        director.name
+    )))
 }
 
 /// A member's condition as it is listed, as far as that needs no comparison with other members.
@@ -236,26 +320,4 @@ fn refuses_clients(Condition { code, severity, .. }: &Condition) -> bool {
     let is_certain = *severity == Severity::Ineligible;
     code.has(Tag::RefusesClients)
         || (is_certain && matches!(code, Code::ClientNetwork | Code::OtherCluster))
-}
-
-/// Whether a check passes on the holder and fails on every other director, as a check for a
-/// database's primary does. That is no fault, unless the check has passed on a standby too.
-fn follows_a_role(
-    code: Code,
-    slot: &PlacementSlot<'_>,
-    all: &[(&Director<'_>, &Candidacy)],
-) -> bool {
-    let fits = |(director, candidacy): &(&Director<'_>, &Candidacy)| {
-        let is_failure =
-            |found: &Condition| found.code == code && found.severity > Severity::Notice;
-        director.report.is_none()
-            || match slot.holder == Some(director.node) {
-                true => !candidacy.has(code),
-                false => candidacy.conditions.iter().any(is_failure),
-            }
-    };
-    matches!(code, Code::ScriptFailed | Code::TrackingWarning)
-        && slot.holder.is_some()
-        && slot.owner.is_none()
-        && all.iter().all(fits)
 }

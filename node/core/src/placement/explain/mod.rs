@@ -12,6 +12,7 @@ use serde::Serialize;
 use super::board::Board;
 use super::decide::{Awaited, Hindrance, Ruling, Stay};
 use super::forecast::{Course, FORECAST_ROUNDS, Forecast, ForetoldMove};
+use super::timers::{FAILBACK_ARMED_FOR, FAILBACK_WITHIN};
 use super::{Cause, Clients, Director, PlacementSlot, Placer};
 
 pub use part::Part;
@@ -229,7 +230,12 @@ impl Writer<'_> {
         let why = match hindrance {
             Hindrance::Pinned => "the instance is pinned",
             Hindrance::PreemptionOff => "preemption is off",
-
+            Hindrance::FailedLately => &format!(
+                "has failed lately, so it waits until the pair has been armed for {} s, or at most \
+                 {} s; `leasehold move` does not wait",
+                FAILBACK_ARMED_FOR.as_secs(),
+                FAILBACK_WITHIN.as_secs()
+            ),
             Hindrance::FailedAsHolder { tries_again } => {
                 let until = match tries_again {
                     true => "it tries again within an hour",

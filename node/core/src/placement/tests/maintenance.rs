@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use leasehold_model::{Config, ScriptResult};
+use leasehold_model::{Config, ItemResult};
 use leasehold_node_config::document::parse_toml;
 use leasehold_raft_core::state::{Command, Entry, PauseChange};
 
@@ -11,7 +11,7 @@ use super::conditions::{health, serving, settle};
 use super::*;
 use crate::host::tracking::{Facts, ItemState, evaluate};
 use crate::observability::cluster_health::HealthVerdict;
-use crate::observability::cluster_health::scripts::new_common_results;
+use crate::observability::cluster_health::tracked_items::new_common_results;
 
 const SCRIPT: &str = "track_script = { chk = 0 }";
 
@@ -23,7 +23,7 @@ fn config(tracking: &str, command: &str) -> Arc<Config> {
     Arc::new(parse_toml("test.toml", &text).0.unwrap())
 }
 
-fn commit(world: &mut World, command: Command) {
+pub(super) fn commit(world: &mut World, command: Command) {
     world.state.apply(world.state.applied + 1, &Entry { at_unix_ms: 0, command });
 }
 
@@ -110,7 +110,10 @@ fn apply(world: &mut World, tracking: &str, command: &str) {
 /// The standby reports this result, while the script passes on the holder.
 fn report_on_standby(world: &mut World, passes: bool, is_steady: bool) {
     for (node, passes, is_steady) in [(1, true, true), (2, passes, is_steady)] {
-        world.report(node).scripts.insert("chk".to_owned(), ScriptResult { passes, is_steady });
+        world
+            .report(node)
+            .items
+            .insert("chk".to_owned(), ItemResult { passes, is_steady, is_dead: false });
         world.report(node).tracked = Some(world.state.revision);
     }
     let state = world.state.clone();
@@ -120,7 +123,8 @@ fn report_on_standby(world: &mut World, passes: bool, is_steady: bool) {
 
 #[test]
 fn a_standbys_failure_counts_once_the_script_has_passed_on_both_for_a_while() {
-    for code in [Code::ScriptFailed, Code::TrackingWarning] {
+    for (code, weight) in [(Code::ScriptFailed, 0), (Code::TrackingWarning, 2)] {
+        let tracking = &format!("track_script.chk = {weight}");
         let verdict_on_failure = |world: &mut World| {
             report_on_standby(world, false, false);
             world.report(2).conditions.add("web", code, "script chk exited with 1");
@@ -128,13 +132,17 @@ fn a_standbys_failure_counts_once_the_script_has_passed_on_both_for_a_while() {
         };
         let mut world = World::of(&[150, 100]);
         world.held_by(1);
-        apply(&mut world, SCRIPT, "/bin/check");
+        apply(&mut world, tracking, "/bin/check");
         report_on_standby(&mut world, true, false);
         assert_eq!(verdict_on_failure(&mut world), HealthVerdict::Ok, "a brief overlap");
         report_on_standby(&mut world, true, true);
-        apply(&mut world, "track_script = { chk = 2 }", "/bin/check");
+        apply(
+            &mut world,
+            &format!("track_script.chk = {}\npreempt = false", -weight),
+            "/bin/check",
+        );
         assert_eq!(verdict_on_failure(&mut world), HealthVerdict::Degraded);
-        apply(&mut world, SCRIPT, "/bin/is-primary");
+        apply(&mut world, tracking, "/bin/is-primary");
         assert_eq!(verdict_on_failure(&mut world), HealthVerdict::Ok, "another command");
     }
 }

@@ -6,6 +6,7 @@ mod conditions;
 mod connectivity;
 mod generate;
 mod maintenance;
+mod margin;
 mod one_answerer;
 mod settle;
 mod wait;

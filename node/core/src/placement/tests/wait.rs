@@ -114,3 +114,29 @@ fn a_repaired_group_does_not_push_another_off_its_first_holder() {
     world.wait(BALANCE_AFTER);
     assert_eq!(world.decisions(), handover(1, Cause::Balanced));
 }
+
+#[test]
+fn a_delayed_failback_holds_up_only_priority_and_balance() {
+    let after = |priority: u8, change: &dyn Fn(&mut World)| {
+        let mut world = World::of(&[priority, 100]);
+        world.held_by(2);
+        let other = world.add("other", &[50, 100]);
+        (other.holder, other.over) = (Some(NodeId(2)), false);
+        world.report(2).delays_failback = true;
+        world.place();
+        world.wait(BALANCE_AFTER);
+        assert_eq!(world.decisions(), []);
+        assert_eq!(world.explain().contains("has failed lately"), priority > 100);
+        change(&mut world);
+        world.decisions()[..1].to_vec()
+    };
+    let ends = |world: &mut World| world.report(2).delays_failback = false;
+    assert_eq!(after(150, &ends), handover(1, Cause::Preempted));
+    assert_eq!(after(100, &ends), handover(1, Cause::Balanced));
+    assert_eq!(after(150, &|world| tracks(world, 2, -10)), handover(1, Cause::Preempted));
+    assert_eq!(after(150, &|world| world.drain(2)), handover(1, Cause::Drained));
+    let pinned = after(150, &|world| world.groups[0].pin = Some(NodeId(1)));
+    assert_eq!(pinned, handover(1, Cause::Moved));
+    let impaired = after(150, &|world| checks_services(world, 2, true));
+    assert_eq!(impaired, handover(1, Cause::Unserviceable));
+}

@@ -61,6 +61,11 @@ impl Approval {
         ARBITER_CHECK_INTERVAL
     }
 
+    /// The test has got further, so its next failure is not the second in a row.
+    pub fn handle_progress(&mut self) {
+        self.failures = 0;
+    }
+
     pub fn handle_reload(&mut self) {
         if self.is_unfit() {
             self.fault = None;

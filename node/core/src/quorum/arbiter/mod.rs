@@ -2,9 +2,11 @@
 //! [spare vote](crate::quorum::spare_vote) from it.
 
 mod approval;
+mod notices;
 mod route;
 mod usage;
 
 pub use approval::{Approval, Fault};
+pub use notices::{other_network, slow_claim};
 pub use route::Route;
 pub use usage::Usage;

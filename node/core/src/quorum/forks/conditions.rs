@@ -110,7 +110,14 @@ impl ForkResolver {
             false => "",
         };
         let reason = format!("{FORKED}, and the other side is {names}{outcome}{loss}");
-        let remedy = "run `leasehold rejoin` there, which saves its configuration";
+        let overrule = rivals.iter().find_map(|rival| {
+            let (id, name) = (rival.fork_lost_to(&self.view.state)?, &rival.side().name);
+            Some(format!(
+                "if this side cannot serve, run `leasehold overrule {id}` on a director of {name}'s side; otherwise "
+            ))
+        });
+        let remedy = overrule.unwrap_or_default()
+            + "run `leasehold rejoin` there, which saves its configuration";
         (!names.is_empty()).then(|| Condition::new(Code::Fork, reason).with_remedy(remedy))
     }
 }

@@ -73,6 +73,13 @@ impl Rival {
         &self.statement.side
     }
 
+    /// The id under which this rival has lost to the history `own`, if it has.
+    pub(super) fn fork_lost_to(&self, own: &State) -> Option<ForkId> {
+        let mut questions = self.statement.contest.as_ref()?.questions.iter();
+        let loss = questions.find(|asked| asked.is_lost && own.was_at(asked.position))?;
+        Some(ForkId::of(loss.position))
+    }
+
     /// Whether the two sides share nothing, or have shared nothing at an earlier meeting.
     pub(super) fn is_separate(&self, own: &ClaimList, foreign: &Claims) -> bool {
         let is_added =

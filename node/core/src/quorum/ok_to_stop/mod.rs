@@ -3,13 +3,20 @@
 //! The input is the status document, because every version writes it. So the answer is available in
 //! the middle of an upgrade, whichever version leads.
 
-use leasehold_model::{Code, Role, Severity, Tag};
+use std::collections::BTreeSet;
+
+use leasehold_model::{Role, Severity, Tag};
 
 use crate::observability::cluster_health::{CONDITIONS_MAX, ListedCondition};
+use crate::observability::margin::{Loss, Takeover, missed_voter};
 use crate::observability::status::{Instance, Member, Priority, Status};
 use crate::placement::QUORUM_NEEDS;
 
 impl Instance {
+    fn successor(&self) -> Option<&String> {
+        self.next.as_ref().or(self.next_if_stopped.as_ref())
+    }
+
     /// What tracking is known to subtract from the director's priority.
     fn penalty(&self, director: &str) -> u8 {
         let of = |priority: &Priority| priority.configured.checked_sub(priority.effective?);
@@ -90,6 +97,17 @@ impl Status {
         all
     }
 
+    /// The unproven successors of `node`, each on one line. They are no reason not to stop it.
+    #[must_use]
+    pub fn warnings_for_stop(&self, node: &str) -> Vec<String> {
+        let held = self.instances.iter().filter(|own| own.holder.as_deref() == Some(node));
+        let of_successors =
+            held.filter_map(|own| Some(self.conditions_for(own.successor()?, &own.name)));
+        let unproven =
+            of_successors.flatten().filter(|found| after_clean_stop(found) == Takeover::Unproven);
+        BTreeSet::from_iter(unproven.map(ListedCondition::line)).into_iter().collect()
+    }
+
     fn quorum_without(&self, node: &str) -> Option<Objection> {
         let others = || self.nodes.iter().filter(|member| member.voter && member.name != node);
         let fault = |member: &Member| self.member_fault(&member.name, Tag::NotVoting);
@@ -97,14 +115,11 @@ impl Status {
         let votes = self.nodes.iter().filter(|member| member.has_vote == Some(true)).count();
         let left = || working.iter().filter(|member| member.has_vote == Some(true));
         if left().count() > votes / 2 {
-            // The stopping member may be the only link between the others.
-            return working.iter().find_map(|member| {
-                let unreached = member.unreached_voters.as_ref()?;
-                let (cut, reached): (Vec<_>, Vec<_>) =
-                    left().map(|voter| &voter.name).partition(|name| unreached.contains(*name));
-                let (from, to) = (&member.name, cut.first()?);
-                let reason = format!("the quorum would be lost: {from} does not reach {to}");
-                (reached.len() <= votes / 2).then(|| Objection::transient(reason))
+            let left = Vec::from_iter(left().map(|voter| &voter.name));
+            return working.iter().find_map(|Member { name, unreached_voters, .. }| {
+                let missed = missed_voter(&left, votes, unreached_voters.as_ref()?)?;
+                let reason = format!("the quorum would be lost: {name} does not reach {missed}");
+                Some(Objection::transient(reason))
             });
         }
         // With a dynamic quorum, the stop waits until another director has the vote. An armed pair
@@ -128,7 +143,7 @@ impl Status {
         if holders.iter().flatten().chain(holder).all(|holder| holder != node) {
             return None;
         }
-        let next = instance.next.as_ref().or(instance.next_if_stopped.as_ref());
+        let next = instance.successor();
         // An earlier version does not name the successor of a needed voter, so it can be any
         // eligible director.
         let lacks_only_vote =
@@ -169,10 +184,7 @@ impl Status {
             })
         };
         let counts = |found: &&ListedCondition| {
-            let is_over =
-                (found.code, found.severity) == (Code::CloudAttachFailed, Severity::Notice);
-            let is_doubtful =
-                found.severity >= Severity::Suspect || (found.code.has(Tag::Doubtful) && !is_over);
+            let is_doubtful = after_clean_stop(found) == Takeover::MayFail;
             found.severity >= Severity::Ineligible || (is_doubtful && !is_on_holder_too(found))
         };
         let name = &successor.name;
@@ -207,6 +219,10 @@ impl Status {
     fn conditions_of(&self, member: &str) -> impl Iterator<Item = &ListedCondition> {
         self.conditions().iter().filter(move |found| found.members.contains(member))
     }
+}
+
+fn after_clean_stop(found: &ListedCondition) -> Takeover {
+    Takeover::after(Loss::CleanStop, found.code, found.severity)
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Which members may stop, in each state of a small cluster.
 
-use leasehold_model::Condition;
+use leasehold_model::{Code, Condition};
 use serde_json::json;
 
 use super::*;
@@ -159,4 +159,11 @@ fn an_unnamed_successor_can_be_any_eligible_director() {
     };
     assert_eq!(stoppable(Some("web"), Code::TrackingWarning), "ds2 w");
     assert_eq!(stoppable(None, Code::Drained), "ds1 ds2 w");
+}
+
+#[test]
+fn an_unproven_successor_is_a_warning_and_no_objection() {
+    let status = healthy().with("ds2", Some("web"), Code::DirectorUnproven, Severity::Notice);
+    assert_eq!(status.stoppable(), "ds1 ds2 w");
+    assert_eq!(["ds1", "ds2", "w"].map(|name| status.warnings_for_stop(name).len()), [1, 0, 0]);
 }

@@ -7,6 +7,8 @@
 mod arming;
 mod choice;
 mod claim;
+mod failback;
+mod leftovers;
 #[cfg(test)]
 mod tests;
 mod view;
@@ -16,11 +18,13 @@ use leasehold_model::{BootNanos, Code, Condition, NodeId, Severity};
 use leasehold_raft_core::state::SpareChange;
 
 use crate::placement::timers::{
-    ARBITER_READ_INTERVAL, ARBITER_RETRY_AFTER, WINNER_GRANTS_WITHIN_TTLS,
+    ARBITER_READ_INTERVAL, ARBITER_RETRY_AFTER, DELETE_AGAIN_AFTER, WINNER_GRANTS_WITHIN_TTLS,
 };
 use crate::quorum::arbiter::Fault;
 use arming::Arming;
 use claim::ClaimSchedule;
+use failback::Failback;
+use leftovers::Leftovers;
 
 pub use choice::{ArbiterChooser, Choice, ConfiguredArbiter};
 pub use view::{ArbiterStatus, View, can_serve};
@@ -30,7 +34,7 @@ pub use voters::{VoterStep, next_voter_step};
 /// answers, and keeps the connection open.
 pub const UNOPENED: NodeId = NodeId::spare(0);
 
-/// After this many failed reads in a row, the pair goes back to one vote.
+/// After this many failed reads or openings in a row, the arbiter counts as failing.
 const FAILURES_MAX: u32 = 2;
 
 /// What the arbiter has for a spare.
@@ -44,7 +48,7 @@ pub enum Record {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Open a record with a new random name, offer that spare, and delete the record of `previous`.
+    /// Open a record with a new random name, and offer that spare in place of `previous`.
     /// Then call [`SpareKeeper::handle_opened`].
     Open { previous: Option<NodeId> },
     /// Pass the answer to [`SpareKeeper::handle_read`].
@@ -52,6 +56,7 @@ pub enum Action {
     /// Pass the answer to [`SpareKeeper::handle_claimed`].
     Claim(NodeId),
     /// A director that is restored from a backup could otherwise win this spare, which has left.
+    /// If it fails, call [`SpareKeeper::handle_not_deleted`].
     Delete(NodeId),
     /// It is repeated for as long as it is needed.
     Propose(SpareChange),
@@ -63,7 +68,8 @@ pub enum Action {
 pub struct SpareKeeper {
     arming: Arming,
     current: Current,
-    is_reading: bool,
+    failback: Failback,
+    leftovers: Leftovers,
     /// The number of failed reads since the last answer, and the latest error.
     failures: (u32, String),
 }
@@ -77,6 +83,7 @@ struct Current {
     record: Option<Record>,
     claim: ClaimSchedule,
     used_since: Option<BootNanos>,
+    is_reading: bool,
     next_read: BootNanos,
     next_proposal: BootNanos,
 }
@@ -85,22 +92,41 @@ impl SpareKeeper {
     /// The peer's guard has reported the death of its daemon.
     pub fn handle_death(&mut self, now: BootNanos) {
         self.current.claim.handle_death(now);
+        self.arming.handle_death();
+        self.failback.handle_failure(now);
     }
 
-    pub fn handle_opened(&mut self, result: Result<(), String>, now: BootNanos) {
-        self.arming.handle_opened(result, now);
+    /// `result` has the spare that was replaced. Until now, its record has told the loser why it has no
+    /// quorum.
+    pub fn handle_opened(
+        &mut self,
+        spare: NodeId,
+        result: Result<Option<NodeId>, String>,
+        now: BootNanos,
+    ) {
+        if let Some(unused) = result.as_ref().map_or(Some(spare), |previous| *previous) {
+            self.leftovers.add(unused, now);
+        }
+        // A failed call may yet arrive, and an offer may never reach the log.
+        self.leftovers.add(spare, now.after(DELETE_AGAIN_AFTER));
+        self.arming.handle_opened(result.map(drop));
+    }
+
+    pub fn handle_not_deleted(&mut self, spare: NodeId, now: BootNanos) {
+        self.leftovers.add(spare, now.after(DELETE_AGAIN_AFTER));
     }
 
     pub fn handle_read(&mut self, spare: NodeId, answer: Result<Record, String>, now: BootNanos) {
-        self.is_reading = false;
+        // A read from before this director's return must not hold up the next spare.
+        if spare != self.current.watched {
+            return;
+        }
         if answer.is_err() {
             self.failures.0 = self.failures.0.saturating_add(1);
         }
-        if spare == self.current.watched {
-            let is_in_doubt = answer.is_err() && self.failures.0 < FAILURES_MAX;
-            let pause = if is_in_doubt { ARBITER_RETRY_AFTER } else { ARBITER_READ_INTERVAL };
-            self.current.next_read = now.after(pause);
-        }
+        let is_in_doubt = answer.is_err() && self.failures.0 < FAILURES_MAX;
+        let pause = if is_in_doubt { ARBITER_RETRY_AFTER } else { ARBITER_READ_INTERVAL };
+        (self.current.is_reading, self.current.next_read) = (false, now.after(pause));
         match answer {
             Ok(record) => {
                 self.failures = Default::default();
@@ -127,23 +153,32 @@ impl SpareKeeper {
     pub fn poll(&mut self, view: &View<'_>, now: BootNanos) -> Vec<Action> {
         let (spare, watched) = (view.spare(), view.watched_record());
         if (self.current.spare, self.current.watched) != (spare, watched) {
-            self.current = Current { spare, watched, ..Current::default() };
+            let is_reading = self.current.is_reading && self.current.watched == watched;
+            self.current = Current { spare, watched, is_reading, ..Current::default() };
         }
         if view.arbiter == ArbiterStatus::Absent {
             self.failures = Default::default();
         }
+        self.failback.update(view, now);
         let open = self.arming.poll(view, now);
         let is_left_open = |record: &mut Record| spare.is_none() && *record == Record::Open;
         let delete = self.current.record.take_if(is_left_open).map(|_| Action::Delete(watched));
+        let leftover = self.leftovers.poll(view, self.failures.0 == 0, now);
         let all =
             [self.claim(view, now), self.propose(view, now), self.read(view, now), open, delete];
-        all.into_iter().flatten().collect()
+        all.into_iter().flatten().chain(leftover).collect()
     }
 
     #[must_use]
     pub fn poll_timeout(&self, now: BootNanos) -> Option<BootNanos> {
         let timers = [self.current.claim.poll_timeout(), self.arming.poll_timeout()];
         timers.into_iter().flatten().filter(|at| *at > now).min()
+    }
+
+    /// Whether the peer has failed lately, and should take nothing back by mere preference.
+    #[must_use]
+    pub fn delays_failback(&self) -> bool {
+        self.failback.is_delayed()
     }
 
     /// What keeps this director from counting on the spare vote.
@@ -222,9 +257,9 @@ impl SpareKeeper {
 
     fn read(&mut self, view: &View<'_>, now: BootNanos) -> Option<Action> {
         let is_due = view.arbiter != ArbiterStatus::Absent
-            && !self.is_reading
+            && !self.current.is_reading
             && now >= self.current.next_read;
-        self.is_reading |= is_due;
+        self.current.is_reading |= is_due;
         is_due.then_some(Action::Read(self.current.watched))
     }
 }

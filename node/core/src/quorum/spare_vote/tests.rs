@@ -11,6 +11,7 @@ use crate::quorum::votes::wanted_voters;
 const DS1: NodeId = NodeId(1);
 const DS2: NodeId = NodeId(2);
 const SPARE: NodeId = NodeId::spare(7);
+const OPEN: Action = Action::Open { previous: None };
 const WITHDRAW: SpareChange = SpareChange::Withdraw { spare: SPARE };
 
 fn at(ms: u64) -> BootNanos {
@@ -57,6 +58,7 @@ fn view(state: &State) -> View<'_> {
         voter_sets: &state.voters,
         arbiter: ArbiterStatus::Approved,
         misses_peer: false,
+        has_peer_failed: false,
         can_commit: true,
         is_peer_ready: true,
         can_serve: true,
@@ -154,20 +156,78 @@ fn the_second_failed_read_is_a_warning_and_withdraws_the_spare() {
 }
 
 #[test]
-fn a_pair_that_flaps_arms_ever_later_and_never_with_an_untested_arbiter() {
-    let (state, mut keeper, open) =
-        (pair(), SpareKeeper::default(), Action::Open { previous: None });
+fn a_pair_arms_at_once_after_its_peer_was_lost_and_otherwise_ever_later() {
+    let (state, mut keeper) = (pair(), SpareKeeper::default());
     let untested = View { arbiter: ArbiterStatus::Unapproved, ..view(&state) };
-    assert_eq!(time_of(open, &mut SpareKeeper::default(), untested, 0), None);
-    for (from, expected) in [(0, 5000), (5000, 15_000), (15_000, 35_000), (200_000, 205_000)] {
-        assert_eq!(time_of(open, &mut keeper, view(&state), from), Some(expected));
-        keeper.handle_opened(Ok(()), at(expected));
+    assert_eq!(time_of(OPEN, &mut SpareKeeper::default(), untested, 0), None);
+    for (from, has_peer_failed, expected) in [
+        (0, false, 0),
+        (0, false, 5000),
+        (5000, false, 15_000),
+        (16_000, true, 16_000),
+        (17_000, true, 17_000),
+        (17_000, false, 37_000),
+        (200_000, false, 205_000),
+    ] {
+        keeper.poll(&View { has_peer_failed, is_peer_ready: false, ..view(&state) }, at(from));
+        assert_eq!(time_of(OPEN, &mut keeper, view(&state), from), Some(expected));
+        keeper.handle_opened(SPARE, Ok(None), at(expected));
+    }
+}
+
+#[test]
+fn failed_openings_slow_down_and_the_second_is_a_warning() {
+    let (state, mut keeper) = (pair(), SpareKeeper::default());
+    for (from, expected) in [(0, 0), (0, 1000), (1000, 3000), (3000, 7000)] {
+        keeper.handle_death(at(from));
+        assert_eq!(time_of(OPEN, &mut keeper, view(&state), from), Some(expected));
+        keeper.handle_opened(SPARE, Err("refused".to_owned()), at(expected));
+        assert_eq!(keeper.condition(&view(&state)).is_some(), expected > 0);
+    }
+}
+
+#[test]
+fn a_record_that_was_never_offered_is_deleted_even_if_it_appears_late() {
+    let (state, mut keeper, delete) = (pair(), SpareKeeper::default(), Action::Delete(SPARE));
+    keeper.handle_opened(SPARE, Err("timed out".to_owned()), at(0));
+    assert_eq!(time_of(delete, &mut keeper, view(&state), 0), Some(0));
+    assert_eq!(time_of(delete, &mut keeper, view(&state), 0), Some(30_000));
+    keeper.handle_not_deleted(SPARE, at(30_000));
+    assert_eq!(time_of(delete, &mut keeper, view(&state), 30_000), Some(60_000));
+    keeper.handle_opened(SPARE, Ok(None), at(60_000));
+    assert_eq!(time_of(delete, &mut keeper, view(&armed()), 60_000), None);
+}
+
+#[test]
+fn a_failback_waits_for_an_armed_minute_but_not_for_ever_and_not_after_a_clean_stop() {
+    let (unarmed, armed, mut stopped) = (pair(), armed(), pair());
+    stopped.stopped.insert(DS2, 1);
+    let failed = |state| View { has_peer_failed: true, ..view(state) };
+    let (back, steady) = (view(&unarmed), view(&armed));
+    let without_arbiter = View { arbiter: ArbiterStatus::Absent, ..failed(&unarmed) };
+    // Each view begins at its second.
+    for (course, expected) in [
+        (vec![(0, failed(&armed)), (200, back), (202, steady)], Some(261)),
+        (vec![(0, failed(&armed)), (1, steady), (50, failed(&armed)), (51, steady)], Some(110)),
+        (vec![(0, failed(&unarmed)), (11, back)], Some(129)),
+        (vec![(0, failed(&stopped)), (30, failed(&unarmed)), (31, back)], None),
+        (vec![(0, failed(&unarmed)), (11, view(&stopped)), (20, steady)], Some(79)),
+        (vec![(0, without_arbiter)], None),
+    ] {
+        let mut keeper = SpareKeeper::default();
+        let delayed = (0..300).filter(|second| {
+            let (_, view) = course.iter().rfind(|(from, _)| from <= second).unwrap();
+            keeper.poll(view, at(second * 1000));
+            keeper.delays_failback()
+        });
+        assert_eq!(delayed.max(), expected);
     }
 }
 
 #[test]
 fn an_open_record_is_deleted_only_once_its_spare_has_left() {
     let (mut state, mut keeper) = (armed(), SpareKeeper::default());
+    keeper.arming.poll(&view(&state), at(0));
     commit(&mut state, Command::SpareVote(WITHDRAW));
     for expected in [vec![], vec![Action::Delete(SPARE)]] {
         step(&mut state, DS1, false);

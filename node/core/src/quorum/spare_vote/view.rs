@@ -28,6 +28,8 @@ pub struct View<'a> {
     pub arbiter: ArbiterStatus,
     /// The renewals show that the peer is lost.
     pub misses_peer: bool,
+    /// This director has a quorum, and that quorum goes on without the peer.
+    pub has_peer_failed: bool,
     /// Raft has a leader that a quorum follows.
     pub can_commit: bool,
     /// This director leads, and its peer renews and has caught up.

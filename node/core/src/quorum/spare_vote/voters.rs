@@ -27,7 +27,7 @@ pub fn next_voter_step(
         [sole] if !has_spare(sole) => vec![sole.clone(), wanted.clone()],
         [armed] if armed == wanted => return None,
         [_] if !has_won && !wanted.contains(&leader) => return Some(VoterStep::HandOver),
-        // Both directors stop. If they stay armed, either can return alone.
+        // Both directors stop before the spare has begun to leave, so either can return alone.
         [_] if !has_won && state.stopped.contains_key(&leader) => return None,
         [armed] => vec![armed.clone(), [leader].into()],
         joint if joint.contains(wanted) => vec![wanted.clone()],

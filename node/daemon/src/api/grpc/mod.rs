@@ -19,6 +19,7 @@ mod wait;
 // The command line shares limits, checks and the editing code with the daemon.
 pub use config::checks::backends;
 pub use config::edit;
+pub use config::history::export;
 pub use config::plan::refusal;
 pub use transport::serve;
 

@@ -41,8 +41,14 @@ impl ControlService {
             return reply::read_only(leader.explain(request).await);
         }
         wait_for_reports(&self.view).await;
-        let instance = request.instance;
-        let (json, text) = self.view.explain(&instance).await?;
+        let explained = self.view.explain(&request.instance).await;
+        // The leader may have changed during the wait.
+        if explained.is_err()
+            && let Some(mut leader) = self.forwarder.find_leader(Leaders::Any).await?
+        {
+            return reply::read_only(leader.explain(request).await);
+        }
+        let (json, text) = explained?;
         Ok(Response::new(ExplainResponse { json, text }))
     }
 

@@ -38,9 +38,10 @@ impl ControlService {
         let was_auto = self.state().retimed.is_some_and(|retimed| retimed.auto);
         let index = propose_for(&self.raft, author, command).await?.index;
         let mut message = format!("the timing is {timing}");
-        if timeout(COMPLETION_TIMEOUT + current.ttl, self.wait_until_applied(index)).await.is_err()
-        {
-            message += "; the longer ttl applies until every holder has the new timing (see \
+        // The old ttl may be minutes, which no caller waits for.
+        let old_ttl = if current.ttl <= COMPLETION_TIMEOUT { current.ttl } else { Duration::ZERO };
+        if timeout(COMPLETION_TIMEOUT + old_ttl, self.wait_until_applied(index)).await.is_err() {
+            message += "; the longer ttl applies until the last renewal with it has run out (see \
                  `leasehold timing`)";
         }
         if asked.is_none() {

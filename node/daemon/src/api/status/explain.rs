@@ -1,6 +1,6 @@
 //! The leader's answers on one instance: why it is where it is, and whether it may move.
 
-use leasehold_model::{GroupId, NodeId};
+use leasehold_model::{GroupId, NodeId, Severity};
 use leasehold_node_core::lease::leader::PlacementInput;
 use leasehold_node_core::observability::real_servers;
 use leasehold_node_core::placement;
@@ -20,13 +20,27 @@ impl View {
         let explanation =
             explanation.ok_or_else(|| Status::unavailable("this node is no longer the leader"))?;
         let disagreements = self.disagreements(&state, group);
+        let fork = self.contested_fork(&state);
         let encoded = serde_json::to_value(&explanation).and_then(|mut json| {
             json["disagreements"] = serde_json::to_value(&disagreements)?;
+            if let Some(fork) = &fork {
+                json["fork"] = fork.as_str().into();
+            }
             serde_json::to_string(&json)
         });
         let json = encoded
             .map_err(|error| Status::internal(format!("encoding the explanation: {error}")))?;
-        Ok((json, explanation.to_string() + &real_servers::text(&disagreements)))
+        let fork = fork.map(|fork| format!("  fork: {fork}\n")).unwrap_or_default();
+        Ok((json, explanation.to_string() + &real_servers::text(&disagreements) + &fork))
+    }
+
+    /// What a member reports of a fork, with the remedy. The other side may be able to serve.
+    fn contested_fork(&self, state: &State) -> Option<String> {
+        let reports = self.governor.reports();
+        state.members.keys().find_map(|node| {
+            let fork = reports.get(*node)?.content.conditions.fork()?;
+            (fork.severity > Severity::Notice).then(|| fork.text())
+        })
     }
 
     /// The real servers of this group that some directors report as up and others as down.

@@ -1,6 +1,6 @@
 //! The cluster's health as this member sees it: the leader's findings, and what only it knows.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use leasehold_model::{Code, Condition, ForeignMaster, Severity};
 use leasehold_node_core::changes::migration;
@@ -9,6 +9,7 @@ use leasehold_node_core::observability::cluster_health::{
     ClusterHealth, Collector, ListedCondition, flapping, list_own_report,
 };
 use leasehold_node_core::observability::events::NoQuorum;
+use leasehold_node_core::observability::expired_witness;
 use leasehold_node_core::placement::FailoverPreview;
 use leasehold_node_core::placement::timers::JOINS_WITHIN;
 use leasehold_node_core::quorum::forks::loss_condition;
@@ -26,7 +27,11 @@ impl View {
         preview: Option<&FailoverPreview>,
     ) -> ClusterHealth {
         let findings = preview.and_then(|preview| preview.findings.clone());
-        let findings = findings.map(|found| found.with_absences(&presence.state, unix_ms()));
+        let mut findings = findings.map(|found| found.with_absences(&presence.state, unix_ms()));
+        let (expiry, now) = (self.identity.expiry(), SystemTime::now());
+        if let Some(found) = findings.as_mut().filter(|_| expiry.ca < now) {
+            expired_witness::add_advice(&mut found.conditions, &presence.state);
+        }
         let mut own = if findings.is_none() { self.own_conditions(presence) } else { Vec::new() };
         let mut found = Collector::default();
         // Just after a start or an election, no report has the loss that the log has.
@@ -37,7 +42,11 @@ impl View {
         {
             found.add(Some(&self.name), [], loss);
         }
-        if let Some(condition) = self.isolation(presence, findings.is_some()) {
+        let mut isolation = self.isolation(presence, findings.is_some());
+        if !self.is_director && expiry.node < now {
+            isolation = Some(expired_witness::own_condition(isolation));
+        }
+        if let Some(condition) = isolation {
             let since = presence.no_quorum.as_ref().map(|lost| lost.since_unix_ms);
             found.add_since(Some(&self.name), [], condition, since);
         }

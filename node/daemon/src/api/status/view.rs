@@ -18,6 +18,7 @@ use leasehold_node_core::placement::{self, FailoverPreview, Successor};
 use leasehold_node_core::quorum::votes::{share_a_vote, wanted_voters};
 use leasehold_node_lease::{Outages, governor};
 use leasehold_raft::clock::unix_ms;
+use leasehold_raft::identity::Identity;
 use leasehold_raft::node::{Leadership, RaftNode};
 use leasehold_raft::state::{Lease, Member, State};
 use tokio::sync::watch;
@@ -42,6 +43,7 @@ pub(crate) struct View {
     pub(crate) name: String,
     pub(crate) incarnation: u64,
     pub(crate) is_director: bool,
+    pub(crate) identity: Arc<Identity>,
     pub(crate) raft: RaftNode,
     /// For the failover preview, which comes from the leader.
     pub(crate) peers: Arc<Peers>,

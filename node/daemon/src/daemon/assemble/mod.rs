@@ -356,6 +356,7 @@ impl Daemon {
             raft: self.raft.clone(),
             governor: self.governor.clone(),
             peers: Peers::new(self.dialer.clone(), self.raft.clone()),
+            identity: address.identity(),
             address,
             arbiter: self.cluster_file.as_ref().map(|file| file.arbiter.subscribe()),
             open: channels.open.reader(),

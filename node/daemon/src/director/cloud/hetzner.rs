@@ -179,7 +179,7 @@ impl Hetzner {
             self.known.tested_token = token;
         }
         if !self.known.is_project_tested && owner != self.known.server {
-            self.known.is_project_tested = self.test_project(owner).await?;
+            self.known.is_project_tested = self.test_project().await?;
         }
         Ok(Outcome::Tested(None))
     }
@@ -193,19 +193,13 @@ impl Hetzner {
         self.vips.iter().filter_map(owner).collect()
     }
 
-    /// Fails if the token sees other servers, but not this one. Returns whether the answer is final.
-    async fn test_project(&mut self, owner: Option<u64>) -> anyhow::Result<bool> {
+    /// Fails if the token's project lacks this server. Returns whether the answer is final.
+    async fn test_project(&mut self) -> anyhow::Result<bool> {
         let server = self.server().await?;
         let own = self.get(&format!("servers/{server}")).await;
-        if !has_code(&own, &["not_found"]) {
-            return Ok(own.is_ok());
-        }
-        // A proxy at `api_url` may hide all servers.
-        let path = owner.map_or_else(|| "servers".to_owned(), |id| format!("servers/{id}"));
-        let other = self.get(&path).await;
         let why = format!("server {server} is not in the project of the floating IP");
-        ensure!(other.is_err(), Problem::new(why, "transfer it to that project"));
-        Ok(owner.is_some() && has_code(&other, &["not_found"]))
+        ensure!(!has_code(&own, &["not_found"]), Problem::new(why, "transfer it to that project"));
+        Ok(own.is_ok())
     }
 
     /// Starts an action, unless the last one still runs or has a failure to report.

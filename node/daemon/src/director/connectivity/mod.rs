@@ -10,6 +10,7 @@
 pub(crate) mod added_vips;
 mod client_routes;
 mod firewall;
+mod member_routes;
 mod other_clusters;
 pub(crate) mod preflight;
 mod probes;

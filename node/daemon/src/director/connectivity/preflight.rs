@@ -18,15 +18,16 @@ use leasehold_node_core::placement::networks;
 use leasehold_node_core::placement::timers::{
     HELLO_INTERVAL, HELLO_ROUNDS, PREFLIGHT_CHECK_WITHIN,
 };
+use leasehold_raft::state::State;
 
-use super::client_routes;
+use super::{client_routes, member_routes};
 
 /// Gateways, each with its interface.
 type Neighbours = BTreeSet<(String, IpAddr)>;
 
-/// Updates the connectivity in the report of `found`, and adds the VIPs that would be cut off.
+/// Updates the connectivity in the report of `found`, and adds the VIPs and members to be cut off.
 pub(crate) async fn probe(
-    before: &Config,
+    state: &State,
     after: &Config,
     name: &str,
     addresses: &Addresses,
@@ -34,7 +35,8 @@ pub(crate) async fn probe(
     pace: &Pace,
     found: &mut Findings,
 ) -> anyhow::Result<()> {
-    if before.instances == after.instances {
+    let before = &*state.config;
+    if before.instances == after.instances && before.sync_groups == after.sync_groups {
         return Ok(());
     }
     let mut host = host_network(name, addresses, links).await?;
@@ -54,6 +56,7 @@ pub(crate) async fn probe(
     });
     host.silent = silent.iter().map(|(_, address)| *address).collect();
     found.cut_off = host.cut_off(before, after);
+    member_routes::probe(state, after, &host, addresses, links, found).await?;
     found.warnings.extend(host.warnings(before, after));
     for (interface, address) in &silent {
         found.warnings.insert(format!("the gateway {address} does not answer on {interface}"));

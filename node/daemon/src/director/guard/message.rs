@@ -37,6 +37,8 @@ pub(crate) struct Cleanup {
     /// All leases that the log grants to this node, whether or not the daemon has opened them.
     pub(crate) held: BTreeMap<GroupId, Epoch>,
     pub(crate) cluster: Cluster,
+    /// The heartbeat timeout, which follows the cluster's timing.
+    pub(crate) hung_after: Duration,
     /// The adverts of priority 0 to send.
     pub(crate) farewells: BTreeMap<GroupId, Vec<Farewell>>,
 }

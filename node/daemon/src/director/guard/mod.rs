@@ -134,7 +134,7 @@ fn watch(hung_after: Duration, watchdog: &mut Option<Watchdog>) -> anyhow::Resul
     let mut stdin = std::io::stdin().lock();
     let mut buffer: Vec<u8> = Vec::new();
     let mut chunk = vec![0_u8; 64 * 1024];
-    let mut cleanup = Cleanup::default();
+    let mut cleanup = Cleanup { hung_after, ..Cleanup::default() };
     let mut timeout = poll_timeout(hung_after)?;
     let mut timeouts = 0;
     loop {
@@ -163,7 +163,9 @@ fn watch(hung_after: Duration, watchdog: &mut Option<Watchdog>) -> anyhow::Resul
                 .context("guard: parsing a message from the daemon")?
             {
                 Line::Beat => {}
-                Line::HungAfter(limit) => timeout = poll_timeout(limit)?,
+                Line::HungAfter(limit) => {
+                    (timeout, cleanup.hung_after) = (poll_timeout(limit)?, limit)
+                }
                 Line::Vips(vips) => cleanup.vips = vips,
                 Line::Cluster(cluster) => cleanup.cluster = cluster,
                 Line::Held(changes) => message::apply(&mut cleanup.held, changes),

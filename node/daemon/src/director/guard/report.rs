@@ -19,8 +19,10 @@ use crate::member::dial::{Dialer, read_sources};
 /// The time limit for notifying the peers. By then the cluster has detected the failure anyway.
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// The time limit for connecting to a peer. A running peer completes the handshake sooner.
-const HANDSHAKE: Duration = Duration::from_millis(200);
+/// The time limit for connecting to a peer. It grows with the ttl, since a long ttl allows a slow network.
+fn handshake_limit(hung_after: Duration) -> Duration {
+    (hung_after / 5).clamp(Duration::from_millis(200), LIMIT / 2)
+}
 
 /// The result of the call to each peer, by name.
 pub(super) type PeerResults = Vec<(String, anyhow::Result<()>)>;
@@ -31,7 +33,8 @@ pub(super) async fn notify_peers(identity: Identity, cleanup: &Cleanup) -> PeerR
     // Don't use a VIP as the source address: the VIPs are still bound, but the fence drops their
     // traffic.
     let sources = read_sources(|bound| cleanup.vips.contains(&bound.address));
-    let sources = tokio::time::timeout(HANDSHAKE, sources).await.unwrap_or_default();
+    let handshake = handshake_limit(cleanup.hung_after);
+    let sources = tokio::time::timeout(handshake, sources).await.unwrap_or_default();
     let dialer = Arc::new(Dialer { identity: Arc::new(identity), sources });
     let mut calls = JoinSet::new();
     // True once a peer was asked to stand for election, or if no election is needed.
@@ -43,7 +46,7 @@ pub(super) async fn notify_peers(identity: Identity, cleanup: &Cleanup) -> PeerR
             was_leader: cleanup.cluster.leading,
             stand_for_election: false,
         };
-        let call = notify_peer(dialer.clone(), node, address, request, asked.clone());
+        let call = notify_peer(dialer.clone(), node, address, handshake, request, asked.clone());
         calls.spawn(async move { (name, call.await) });
     }
     let mut results = PeerResults::new();
@@ -66,13 +69,29 @@ async fn notify_peer(
     dialer: Arc<Dialer>,
     peer: NodeId,
     address: String,
+    handshake: Duration,
     mut request: DaemonDiedRequest,
     asked: Arc<AtomicBool>,
 ) -> anyhow::Result<()> {
-    let channel = dialer.open(peer, &address, HANDSHAKE / 2);
-    let channel = tokio::time::timeout(HANDSHAKE, channel).await??;
+    let channel = dialer.open(peer, &address, handshake / 2);
+    let channel = tokio::time::timeout(handshake, channel).await??;
     // Only the first peer to connect stands for election.
     request.stand_for_election = !asked.swap(true, Ordering::Relaxed);
     LeaseClient::new(channel).daemon_died(request).await?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_raft::lease::{Profile, Timing};
+
+    use super::*;
+    use crate::director::guard::hung_after;
+
+    #[test]
+    fn a_slow_profile_has_more_time_for_the_handshake() {
+        let limit = |profile| handshake_limit(hung_after(&Timing::profile(profile))).as_millis();
+        assert_eq!([Profile::Fastest, Profile::Default, Profile::Wan].map(limit), [200, 200, 1200]);
+        assert!(handshake_limit(Duration::from_secs(600)) < LIMIT);
+    }
 }

@@ -29,7 +29,7 @@ use leasehold_node_core::changes::carry_over::carry_over;
 use leasehold_node_core::changes::migration::CheckedConfig;
 use leasehold_node_core::changes::plan::changes_tracking;
 use leasehold_node_core::host::tracking::{
-    Facts, ItemState, ProcessName, Quorum, Verdict, evaluate, tracked_items,
+    Facts, ItemState, ProcessName, Quorum, Verdict, WatchedResults, evaluate, tracked_items,
 };
 use leasehold_node_core::lease::report::Fact;
 use leasehold_node_lease::ReportSender;
@@ -144,6 +144,7 @@ struct Tracker {
     interfaces: BTreeSet<String>,
     /// The results of the interfaces, processes and files.
     watched: TrackedResults,
+    steadiness: WatchedResults,
     scripts: Scripts,
     endpoints: Endpoints,
     files: Source<BTreeMap<String, TrackFile>>,
@@ -313,7 +314,8 @@ impl Tracker {
     }
 
     fn poll_timeout(&self) -> Option<BootNanos> {
-        self.quorums.values().filter_map(|(_, quorum)| quorum.poll_timeout()).min()
+        let of_processes = self.quorums.values().filter_map(|(_, quorum)| quorum.poll_timeout());
+        of_processes.chain(self.steadiness.poll_timeout()).min()
     }
 
     fn count(&mut self) {
@@ -395,7 +397,9 @@ impl Tracker {
         let is_complete =
             self.facts.are_complete(&self.tracked) && !self.scripts.is_any_undecided();
         let (revision, awaited) = (self.revision, self.awaited);
-        report.send(Fact::Scripts(self.scripts.results()));
+        let mut results = self.steadiness.update(&self.config, &self.facts, boot_now());
+        results.extend(self.scripts.results());
+        report.send(Fact::Items(results));
         report.send(Fact::Tracking { verdicts, revision, is_complete, awaited });
     }
 }

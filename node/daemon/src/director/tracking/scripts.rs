@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, Config, ScriptResult, TrackScript, Tracking};
+use leasehold_model::{BootNanos, Config, ItemResult, TrackScript, Tracking};
 use leasehold_node_core::host::tracking::{ItemState, Steadiness, Streak};
 use leasehold_node_core::observability::last_result::{LastResult, ResultKind};
 use leasehold_raft::clock::unix_ms;
@@ -166,7 +166,7 @@ impl Scripts {
         all.any(|running| !running.has_run || (running.is_rising && running.unusable.is_none()))
     }
 
-    pub(super) fn results(&self) -> BTreeMap<String, ScriptResult> {
+    pub(super) fn results(&self) -> BTreeMap<String, ItemResult> {
         let result = |(name, running): (&String, &Running)| {
             let passes = running.streak.is_healthy().filter(|_| running.unusable.is_none())?;
             Some((name.clone(), running.steadiness.result(passes)))

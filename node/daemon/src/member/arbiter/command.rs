@@ -1,7 +1,7 @@
 //! An arbiter behind an operator's command. docs/arbiter.md has the protocol.
 
 use std::future::pending;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use futures::{FutureExt, TryFutureExt};
@@ -17,6 +17,14 @@ static STARTING: Semaphore = Semaphore::const_new(4);
 
 /// A shorter argument is not taken for a password.
 const SECRET_LENGTH_MIN: usize = 4;
+
+/// ssh's exit status for an error of its own, and not of the remote command.
+const SSH_FAILED: Ended = Ended::Exited(255);
+
+/// A later error is a timeout, after which a new connection would be too late.
+const DROPPED_WITHIN: Duration = Duration::from_millis(1500);
+
+const NEW_CONNECTION: &str = "-oControlPath=none";
 
 pub(super) struct Command {
     program: String,
@@ -35,7 +43,7 @@ impl Command {
         if !self.is_ssh() {
             return None;
         }
-        let settings = self.run(&["-G".to_owned()], &[]).await.ok()?;
+        let settings = self.output(self.run(&["-G".to_owned()], &[]).await.ok()?).ok()?;
         let value = |key: &str| settings.lines().find_map(|line| line.strip_prefix(key));
         let proxy = value("proxyjump ").or(value("proxycommand "));
         value("hostname ").filter(|_| proxy.is_none()).map(str::to_owned)
@@ -44,7 +52,7 @@ impl Command {
     /// ssh's open connection hides a revoked key or a changed host key, until it breaks.
     pub(super) fn with_new_connections(mut self) -> Self {
         if self.is_ssh() {
-            self.arguments.insert(0, "-oControlPath=none".to_owned());
+            self.arguments.insert(0, NEW_CONNECTION.to_owned());
         }
         self
     }
@@ -57,7 +65,15 @@ impl Command {
         let words =
             Vec::from_iter([verb.to_owned()].into_iter().chain(ids.iter().copied().map(hex)));
         let call = async move {
-            let output = self.run(&[], &words).await?;
+            let start = Instant::now();
+            let mut result = self.run(&[], &words).await?;
+            // dropbear drops some sessions that share a connection. An `open` is never repeated.
+            let is_dropped =
+                self.is_ssh() && result.ended == SSH_FAILED && start.elapsed() < DROPPED_WITHIN;
+            if is_dropped && verb != "open" {
+                result = self.run(&[NEW_CONNECTION.to_owned()], &words).await?;
+            }
+            let output = self.output(result)?;
             // A login shell may print something first.
             output.trim_end().lines().last().and_then(parse_record).with_context(|| {
                 format!("{} printed none of `open`, `won NODE` and `missing`", self.program)
@@ -66,8 +82,8 @@ impl Command {
         call.map_err(describe).boxed()
     }
 
-    /// Returns the output once the program has exited. Its children may live on, as ssh's master does.
-    async fn run(&self, before: &[String], after: &[String]) -> anyhow::Result<String> {
+    /// Returns once the program has exited. Its children may live on, as ssh's master does.
+    async fn run(&self, before: &[String], after: &[String]) -> anyhow::Result<RunResult> {
         let job = Job {
             argv: [std::slice::from_ref(&self.program), before, &self.arguments[..], after]
                 .concat(),
@@ -77,8 +93,11 @@ impl Command {
             is_patient: false,
             start_by: None,
         };
-        let RunResult { ended, details, stdout, .. } =
-            script::read_until(job, &STARTING, pending()).await;
+        Ok(script::read_until(job, &STARTING, pending()).await)
+    }
+
+    fn output(&self, result: RunResult) -> anyhow::Result<String> {
+        let RunResult { ended, details, stdout, .. } = result;
         ensure!(
             ended == Ended::Exited(0),
             "{} {ended}{}",

@@ -75,12 +75,34 @@ impl FitnessTest {
         Ok(std::mem::take(&mut self.races))
     }
 
+    /// The races that an unfinished test has passed.
+    pub(super) fn races(&self) -> usize {
+        self.races
+    }
+
     /// Deletes what a failed or cancelled step has left.
     pub(super) async fn clean_up(&mut self) -> Result<(), Fault> {
         let deletions = self.records.iter().map(|spare| answer(self.arbiter.delete(*spare)));
         join_all(deletions).await.into_iter().collect::<Result<(), _>>()?;
         self.records.clear();
         Ok(())
+    }
+
+    /// Opens `count` records at once. A store may drop calls that overlap, so each that has failed is
+    /// replaced once, alone and under a new name.
+    async fn open_records(&mut self, count: usize) -> Result<Vec<NodeId>, Fault> {
+        let new_spare = || NodeId::spare(rand::random());
+        self.records.resize_with(count, new_spare);
+        let mut spares = self.records.clone();
+        let results = join_all(spares.iter().map(|spare| answer(self.arbiter.open(*spare)))).await;
+        for (spare, result) in spares.iter_mut().zip(results) {
+            if result.is_err() {
+                *spare = new_spare();
+                self.records.push(*spare);
+                answer(self.arbiter.open(*spare)).await?;
+            }
+        }
+        Ok(spares)
     }
 
     /// Runs `step` on `count` new records at once.
@@ -90,13 +112,12 @@ impl FitnessTest {
         step: impl AsyncFn(&Arc<dyn Arbiter>, NodeId) -> Result<T, Fault>,
     ) -> Result<Vec<T>, Fault> {
         self.clean_up().await?;
-        self.records.resize_with(count, || NodeId::spare(rand::random()));
-        let (arbiter, step) = (&self.arbiter, &step);
-        let steps = self.records.iter().map(|spare| async move {
-            answer(arbiter.open(*spare)).await?;
-            step(arbiter, *spare).await
-        });
-        let mut results = join_all(steps).await;
+        let mut results = match self.open_records(count).await {
+            Ok(spares) => {
+                join_all(spares.into_iter().map(|spare| step(&self.arbiter, spare))).await
+            }
+            Err(fault) => vec![Err(fault)],
+        };
         // A wrong answer counts, whatever else has failed.
         if let Some(wrong) =
             results.iter().position(|result| matches!(result, Err(Fault::Unfit(_))))

@@ -1,13 +1,16 @@
 //! Finds the addresses that this host needs to reach its arbiter.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use futures::future::join_all;
 use leasehold_dataplane::address::Addresses;
-use leasehold_dataplane::route_lookup::gateway_to;
-use leasehold_model::Config;
+use leasehold_dataplane::links::without_neighbours;
+use leasehold_dataplane::route_lookup::{exit_to, gateway_to};
+use leasehold_model::{Condition, Config};
 use leasehold_node_config::cluster_file::ArbiterSetting;
-use leasehold_node_core::placement::timers::ARBITER_CALL_WITHIN;
-use leasehold_node_core::quorum::arbiter::{Fault, Route};
+use leasehold_node_core::placement::timers::ARBITER_RESOLVED_WITHIN;
+use leasehold_node_core::quorum::arbiter::{Fault, Route, other_network};
 use tokio::net::{ToSocketAddrs, lookup_host};
 use tokio::time::timeout;
 
@@ -15,46 +18,61 @@ use super::command::Command;
 use crate::member::own_address::own_addresses;
 use crate::support::http::host_and_port;
 
-/// Checks that the route has no VIP and none of the `directors`, each a name with a host:port. Returns
-/// false if the setting does not show where the arbiter is.
+/// What is known of a route that shows no VIP and no director.
+pub enum Checked {
+    /// The setting does not show where the arbiter is.
+    Unknown,
+    /// The resolver gives no address. An open connection may work all the same.
+    Unresolved(Fault),
+    /// With a notice if the route avoids the clients' network.
+    Independent(Option<Condition>),
+}
+
+/// Checks that the route has no VIP and none of the `directors`, each a name with a host:port.
 pub async fn check(
     setting: &ArbiterSetting,
     config: &Config,
     directors: &[(String, String)],
-) -> Result<bool, Fault> {
+) -> Result<Checked, Fault> {
     let host = match setting {
         ArbiterSetting::S3(bucket) => bucket.url.parse().ok().map(|url| host_and_port(&url).0),
-        ArbiterSetting::Command(line) => timeout(ARBITER_CALL_WITHIN, Command::new(line).host())
-            .await
-            .map_err(|_| Fault::Failing("`ssh -G` does not end".to_owned()))?,
+        ArbiterSetting::Command(line) => {
+            timeout(ARBITER_RESOLVED_WITHIN, Command::new(line).host())
+                .await
+                .map_err(|_| Fault::Failing("`ssh -G` does not end".to_owned()))?
+        }
     };
-    let Some(host) = host else { return Ok(false) };
-    let own = own_addresses().into_iter().map(|address| (address, "this director".to_owned()));
-    let mut names = std::collections::BTreeMap::from_iter(own);
-    for (name, address) in directors {
-        names
-            .extend(resolve(address.as_str()).await.into_iter().map(|found| (found, name.clone())));
+    let Some(host) = host else { return Ok(Checked::Unknown) };
+    let (own, mut names) = (own_addresses(), BTreeMap::new());
+    let resolved = join_all(directors.iter().map(|(_, address)| resolve(address.as_str()))).await;
+    for ((name, _), addresses) in directors.iter().zip(resolved) {
+        names.extend(addresses.into_iter().map(|address| (address, name.clone())));
     }
-    let route = route_to(&host).await?;
+    let own_name = own.iter().find_map(|address| names.get(address)).cloned().unwrap_or_default();
+    for address in own {
+        names.entry(address).or_insert_with(|| "this director".to_owned());
+    }
+    let mut route = Route { dns_servers: dns_servers(&host).await, ..Route::default() };
+    // A DNS server that is refused is not worth waiting for.
+    route.check(config, &names)?;
+    route.addresses = resolve((host.as_str(), 0)).await;
+    let netlink = Addresses::open().map_err(|error| Fault::Failing(error.to_string()))?;
+    for address in route.addresses.iter().chain(&route.dns_servers) {
+        route.next_hops.extend(gateway_to(netlink.handle(), *address).await);
+    }
     route.check(config, &names)?;
     if route.addresses.is_empty() {
-        return Err(Fault::Failing(format!("cannot resolve {host}")));
+        return Ok(Checked::Unresolved(Fault::Failing(format!("cannot resolve {host}"))));
     }
-    Ok(true)
-}
-
-async fn route_to(host: &str) -> Result<Route, Fault> {
-    let (addresses, dns_servers) = (resolve((host, 0)).await, dns_servers(host).await);
-    let netlink = Addresses::open().map_err(|error| Fault::Failing(error.to_string()))?;
-    let mut next_hops = Vec::new();
-    for address in addresses.iter().chain(&dns_servers) {
-        next_hops.extend(gateway_to(netlink.handle(), *address).await);
+    let mut exits = Vec::new();
+    for address in route.addresses {
+        exits.extend(exit_to(netlink.handle(), address).await.and_then(|exit| exit.interface));
     }
-    Ok(Route { addresses, dns_servers, next_hops })
+    Ok(Checked::Independent(other_network(config, &own_name, &exits, &without_neighbours())))
 }
 
 async fn resolve(host: impl ToSocketAddrs) -> Vec<IpAddr> {
-    let found = timeout(ARBITER_CALL_WITHIN, lookup_host(host)).await.ok().and_then(Result::ok);
+    let found = timeout(ARBITER_RESOLVED_WITHIN, lookup_host(host)).await.ok().and_then(Result::ok);
     found.into_iter().flatten().map(|address| address.ip()).collect()
 }
 

@@ -11,7 +11,7 @@ use leasehold_model::{Code, Condition, Config, Instance, Role};
 use leasehold_node_config::cluster_file::ArbiterSetting;
 use leasehold_node_core::lease::report::Fact;
 use leasehold_node_core::placement::timers::ARBITER_RETRY_AFTER;
-use leasehold_node_core::quorum::arbiter::{Approval, Fault, Usage};
+use leasehold_node_core::quorum::arbiter::{Approval, Fault, Usage, slow_claim};
 use leasehold_node_lease::ReportSender;
 use leasehold_node_lease::spare_vote::{self, Arbiter, ConfiguredArbiter};
 use leasehold_raft::identity::{Fingerprint, SavedFile};
@@ -21,7 +21,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::fitness::FitnessTest;
-use super::{driver, for_director, route};
+use super::route::{self, Checked};
+use super::{driver, for_director};
 use crate::support::paced::Paced;
 use crate::support::{thread, wake};
 
@@ -110,6 +111,7 @@ impl Task {
             let (is_due, has_passed) = (is_used && !approval.is_unfit(), approval.has_passed());
             let is_dependent = is_due
                 && approval.condition().is_some_and(|found| found.code == Code::ArbiterUnfit);
+            let races = test.races();
             let check = async {
                 if !is_due {
                     drop(test.clean_up().await);
@@ -122,11 +124,16 @@ impl Task {
                     test.run_races(None).await?;
                     tracing::info!("the arbiter has passed its test");
                 }
-                self.inputs.claim_time.send_replace(Some(claim_time));
+                self.publish_claim_time(Some(claim_time));
                 Ok(())
             };
             next_check = tokio::select! {
-                result = check => Instant::now() + approval.handle_check(result),
+                result = check => {
+                    if test.races() > races {
+                        approval.handle_progress();
+                    }
+                    Instant::now() + approval.handle_check(result)
+                }
                 changed = self.next_membership(&membership) => changed.map(|()| Instant::now())?,
                 changed = self.next_route(setting, config, is_dependent), if is_due => {
                     if is_dependent {
@@ -162,7 +169,15 @@ impl Task {
 
     async fn check_route(&self, setting: &ArbiterSetting) -> Result<(), Fault> {
         let (membership, config) = self.read_state();
-        route::check(setting, &config, &membership.directors).await.map(drop)
+        let notice = match route::check(setting, &config, &membership.directors).await? {
+            Checked::Unresolved(fault) if self.passed.borrow().is_none() => return Err(fault),
+            // The address has passed before, and the calls show whether the store still answers.
+            Checked::Unresolved(_) => return Ok(()),
+            Checked::Unknown => None,
+            Checked::Independent(notice) => notice,
+        };
+        self.inputs.report.send(Fact::ArbiterNotice(Code::ArbiterOnOtherNetwork, notice));
+        Ok(())
     }
 
     /// Waits until a change of the VIPs makes the arbiter dependent, or ends that. Other changes must not
@@ -204,6 +219,17 @@ impl Task {
         }
     }
 
+    fn publish_claim_time(&self, time: Option<Duration>) {
+        let Inputs { raft, state, report, claim_time, .. } = &self.inputs;
+        let first = raft.timing();
+        let ttl = state.borrow().timing(first).ttl;
+        report.send(Fact::ArbiterNotice(
+            Code::ArbiterSlow,
+            time.and_then(|time| slow_claim(time, ttl)),
+        ));
+        claim_time.send_replace(time);
+    }
+
     fn publish(&self, arbiter: Option<Arc<dyn Arbiter>>, condition: Option<Condition>) {
         let is_approved = condition.is_none();
         if self.inputs.report.send(Fact::ArbiterTest(condition.clone()))
@@ -212,7 +238,8 @@ impl Task {
             tracing::warn!("{}", fault.text());
         }
         if arbiter.is_none() || !is_approved {
-            self.inputs.claim_time.send_replace(None);
+            self.publish_claim_time(None);
+            self.inputs.report.send(Fact::ArbiterNotice(Code::ArbiterOnOtherNetwork, None));
         }
         self.configured
             .send_replace(arbiter.map(|arbiter| ConfiguredArbiter { arbiter, is_approved }));

@@ -1,6 +1,7 @@
 //! Sends one mail or one HTTP post, for notifications and alerts alike. The callers retry.
 
 mod post;
+mod relay;
 mod smtp;
 
 use std::collections::BTreeMap;

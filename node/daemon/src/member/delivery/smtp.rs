@@ -3,17 +3,17 @@
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use leasehold_model::{Alerts, Global, SmtpTls};
+use leasehold_dataplane::health::tls_connector;
+use leasehold_model::{Alerts, Global, SmtpTls, Trust};
 use lettre::Message;
 use lettre::message::Mailbox;
 use lettre::message::header::{ContentType, HeaderName, HeaderValue};
-use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
-use lettre::transport::smtp::client::{AsyncSmtpConnection, TlsParameters};
 use lettre::transport::smtp::extension::ClientId;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use super::{Delivery, Refused, read_secret};
+use super::relay::Relay;
+use super::{Delivery, read_secret};
 
 /// The default for `smtp_connect_timeout_ms`, as in keepalived.
 const STEP_MS: u32 = 30_000;
@@ -84,49 +84,37 @@ impl Delivery {
         let sent = timeout(limit, self.submit(mail, &host, port)).await;
         let sent =
             sent.unwrap_or_else(|_| Err(anyhow!("it did not accept the mail within {limit:?}")));
-        let mut connection = sent.with_context(|| format!("the relay {host}, port {port}"))?;
+        let relay = sent.with_context(|| format!("the relay {host}, port {port}"))?;
         // The relay has the mail, whatever it replies.
-        let _ = timeout(ROUND_TRIP, connection.quit()).await;
+        let _ = timeout(ROUND_TRIP, relay.quit()).await;
         Ok(())
     }
 
-    async fn submit(
-        &self,
-        mail: &Mail,
-        host: &str,
-        port: u16,
-    ) -> anyhow::Result<AsyncSmtpConnection> {
+    async fn submit(&self, mail: &Mail, host: &str, port: u16) -> anyhow::Result<Relay> {
         let Mail { message, settings, is_urgent, .. } = mail;
         let connect_within = if *is_urgent { ROUND_TRIP } else { mail.step_limit() };
         let hello = settings.smtp_helo_name.clone().map(ClientId::Domain).unwrap_or_default();
-        let (mode, name) = (settings.smtp_encryption(), host.to_owned());
+        let mode = settings.smtp_encryption();
         // This reads the system's certificates.
-        let tls = spawn_blocking(move || mode.map(|_| TlsParameters::new(name)).transpose());
-        let mut tls = tls.await?.map_err(classify)?;
-        let implicit = tls.take_if(|_| mode == Some(SmtpTls::Implicit));
+        let tls = spawn_blocking(move || mode.map(|_| tls_connector(Trust::System)).transpose());
+        let mut tls = tls.await??;
         let addresses = self.client.resolve(host, port).await?;
-        let connection = AsyncSmtpConnection::connect_tokio1(
-            &addresses[..],
-            Some(connect_within),
-            &hello,
-            implicit,
-            None,
-        );
-        let mut connection = connection.await.map_err(classify)?;
+        let stream = timeout(connect_within, self.client.connect(&addresses)).await;
+        let mut relay = Relay::over(stream.ok().context("the connection timed out")??);
+        if let Some(tls) = tls.take_if(|_| mode == Some(SmtpTls::Implicit)) {
+            relay = relay.encrypt(&tls, host).await?;
+        }
+        relay.read_banner().await?;
+        relay.hello(&hello).await?;
         if let Some(tls) = tls {
-            connection.starttls(tls, &hello).await.map_err(classify)?;
+            relay.ask_for_tls().await?;
+            relay = relay.encrypt(&tls, host).await?;
+            relay.hello(&hello).await?;
         }
         if let (Some(user), Some(file)) = (&settings.smtp_user, &settings.smtp_password_file) {
-            let login = Credentials::new(user.clone(), read_secret(file).await?);
-            connection.auth(DEFAULT_MECHANISMS, &login).await.map_err(classify)?;
+            relay.log_in(user, &read_secret(file).await?).await?;
         }
-        connection.send(message.envelope(), &message.formatted()).await.map_err(classify)?;
-        Ok(connection)
+        relay.send(message).await?;
+        Ok(relay)
     }
-}
-
-fn classify(error: lettre::transport::smtp::Error) -> anyhow::Error {
-    // The text has the error's source too, which may be a long reply of the relay.
-    let why: String = error.to_string().replace(char::is_control, " ").chars().take(300).collect();
-    if error.is_permanent() { Refused(why).into() } else { anyhow!(why) }
 }

@@ -127,7 +127,7 @@ impl Client {
         Ok(fresh.unwrap_or(last))
     }
 
-    async fn connect(&self, addresses: &[SocketAddr]) -> anyhow::Result<TcpStream> {
+    pub(crate) async fn connect(&self, addresses: &[SocketAddr]) -> anyhow::Result<TcpStream> {
         ensure!(!addresses.is_empty(), "the name has no address");
         let mut attempts = Vec::new();
         for (nth, address) in (0..).zip(addresses) {

@@ -16,6 +16,7 @@ mod format;
 mod history;
 mod journal;
 mod lineage;
+mod members;
 mod overrides;
 mod quorum;
 mod recover;

@@ -21,7 +21,7 @@ pub(super) const DS3: NodeId = NodeId(3);
 pub(super) const GROUP: GroupId = GroupId(1);
 pub(super) const TTL_MS: u32 = 560;
 
-const CONFIG: &str = r#"
+pub(super) const CONFIG: &str = r#"
 [instance.web]
 virtual_router_id = 1
 interface = "eth0"

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod paths;
+mod silent_holders;
 
 use leasehold_model::{Cause, Code, MemberReport};
 use leasehold_raft_core::lease::Profile;

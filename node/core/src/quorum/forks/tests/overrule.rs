@@ -178,3 +178,14 @@ fn a_chosen_side_that_loses_elsewhere_logs_what_it_gives_back() {
     assert_eq!(meet(&mut other, &mut chosen), [true, false]);
     assert!(!chosen.restarted().serves(VIP), "silence ends no verdict");
 }
+
+#[test]
+fn the_winner_gives_the_command_that_the_loser_accepts() {
+    let (old, new) = wrong_verdict();
+    let fork = new.forks.loss().unwrap().id().unwrap();
+    let remedy = old.conditions().pop().unwrap().1.remedy.unwrap();
+    assert!(
+        remedy.contains(&format!("`leasehold overrule {fork}` on a director of {}", new.name)),
+        "{remedy}"
+    );
+}

@@ -105,7 +105,10 @@ impl ConfigService {
         let changed_settings = change.settings().changes_since(self.settings());
         let proposal = self.prepare_proposal(change).await?;
         let tried = match change.keep_serving {
-            true => Some(self.ensure_keeps_serving(&proposal.config).await?),
+            true => match self.ensure_keeps_serving(&proposal.config).await? {
+                None => return Ok(None),
+                tried => tried,
+            },
             false => None,
         };
         let answer =

@@ -6,11 +6,13 @@ use leasehold_proto::control::control_client::ControlClient;
 use leasehold_proto::control::{
     self, ExportRequest, ExportResponse, HistoryRequest, HistoryResponse,
 };
+use leasehold_raft::lease::Timing;
 use leasehold_raft::network::Transport;
-use leasehold_raft::state::RevisionView;
+use leasehold_raft::state::{RevisionView, State};
 use tonic::{Response, Status};
 
 use super::ConfigService;
+use super::settings::cluster_section;
 use crate::api::grpc::Reply;
 use crate::api::grpc::forwarding::leader::{FoundLeader, Leaders};
 use crate::api::grpc::forwarding::reply;
@@ -29,19 +31,7 @@ impl ConfigService {
         {
             return reply::read_only(leader.export(request).await);
         }
-        let state = self.state();
-        let revised = match request.revision {
-            None => state.current_revision(),
-            Some(asked) => state
-                .find_revision(Revision(asked))
-                .map_err(|why| Status::not_found(why.to_string()))?,
-        };
-        Ok(Response::new(ExportResponse {
-            toml: document::to_toml(revised.config),
-            revision: revised.revision.0,
-            origin: Some(to_proto(&revised)),
-            cluster_section: self.cluster_section().to_toml(),
-        }))
+        export(&self.state(), self.raft.timing(), request.revision).map(Response::new)
     }
 
     /// The leader, unless this node can export `revision` itself.
@@ -108,6 +98,26 @@ impl ConfigService {
             incoming_percent,
         }))
     }
+}
+
+/// A revision of `state`, by default the current one. The timing is `first` until the log changes it.
+pub fn export(
+    state: &State,
+    first: Timing,
+    revision: Option<u64>,
+) -> Result<ExportResponse, Status> {
+    let revised = match revision {
+        None => state.current_revision(),
+        Some(asked) => state
+            .find_revision(Revision(asked))
+            .map_err(|why| Status::not_found(why.to_string()))?,
+    };
+    Ok(ExportResponse {
+        toml: document::to_toml(revised.config),
+        revision: revised.revision.0,
+        origin: Some(to_proto(&revised)),
+        cluster_section: cluster_section(state, first).to_toml(),
+    })
 }
 
 fn suggest_local(status: Status) -> Status {

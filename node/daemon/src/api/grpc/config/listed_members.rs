@@ -11,6 +11,12 @@ pub(super) fn not_joined<'a>(listed: &'a [ListedMember], state: &State) -> Vec<&
     listed.iter().map(|member| member.name.as_str()).filter(|name| !has_started(name)).collect()
 }
 
+/// Whether `name` was a member before a recovery, and has not been admitted since.
+fn is_left_behind(name: &str, state: &State) -> bool {
+    state.node_named(name).is_none()
+        && state.predecessors().any(|earlier| earlier.addresses.contains_key(name))
+}
+
 /// The first difference.
 pub(super) fn member_mismatch(listed: &[ListedMember], state: &State) -> Option<Problem> {
     if let Some(why) = state.members.values().find_map(|member| relisted(member, listed, state)) {
@@ -18,8 +24,18 @@ pub(super) fn member_mismatch(listed: &[ListedMember], state: &State) -> Option<
     }
     let missing = not_joined(listed, state);
     if !missing.is_empty() {
-        let missing = missing.join(", ");
-        return Some(format!("listed in the cluster file, but not joined: {missing}").into());
+        let why = format!("listed in the cluster file, but not joined: {}", missing.join(", "));
+        let lost = Vec::from_iter(missing.into_iter().filter(|name| is_left_behind(name, state)));
+        if lost.is_empty() {
+            return Some(why.into());
+        }
+        let remedy = format!(
+            "wipe the data directory of {} before Leasehold starts there, because data from before \
+             `recover` makes a fork, which can take the VIPs away; where it still runs, run \
+             `leasehold rejoin`; remove a host that is gone from the file",
+            lost.join(", ")
+        );
+        return Some(Problem::new(why, remedy));
     }
     // If every listed host were wiped, they would found a second cluster beside this member.
     let is_listed = |name: &str| listed.iter().any(|host| host.name == name);

@@ -6,7 +6,7 @@ mod commit;
 pub(crate) mod confirm;
 pub mod edit;
 pub(crate) mod file;
-mod history;
+pub(super) mod history;
 mod listed_members;
 mod migration;
 mod parse;

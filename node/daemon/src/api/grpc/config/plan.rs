@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::ConfigService;
-use super::apply::{Attempt, retry};
+use super::apply::Attempt;
 use super::commit::Proposal;
 use crate::api::errors::{conflict, internal};
 use crate::api::grpc::wait::{POLL_INTERVAL, wait_for_reports};
@@ -35,15 +35,15 @@ impl ConfigService {
     }
 
     /// Has the directors try `config`. Fails if a served VIP or pool that it still lists would go
-    /// down.
+    /// down. Returns `None` if the change must begin again, at the node that leads by then.
     pub(super) async fn ensure_keeps_serving(
         &self,
         config: &Config,
-    ) -> Result<PreflightResult, Status> {
-        let answer = retry(|| self.dry_run(config.clone(), None, true)).await?;
+    ) -> Result<Option<PreflightResult>, Status> {
+        let Some(answer) = self.dry_run(config.clone(), None, true).await? else { return Ok(None) };
         let result = answer.preflight.unwrap_or_default();
         match result.outages.is_empty() {
-            true => Ok(result),
+            true => Ok(Some(result)),
             false => Err(Status::failed_precondition(refusal(&result.outages))),
         }
     }

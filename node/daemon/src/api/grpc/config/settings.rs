@@ -3,7 +3,8 @@
 use leasehold_model::Role;
 use leasehold_node_config::cluster_file::{ClusterSection, QuorumSetting};
 use leasehold_node_core::changes::cluster_file::{Settings, TimingSetting};
-use leasehold_raft::state::Command;
+use leasehold_raft::lease::Timing;
+use leasehold_raft::state::{Command, State};
 use tonic::Status;
 
 use super::ConfigService;
@@ -54,19 +55,20 @@ impl ConfigService {
             .chain(member_mismatch(&file.members, &self.state()));
         all.map(|line| format!("warning: {line}")).collect()
     }
+}
 
-    pub(super) fn cluster_section(&self) -> ClusterSection {
-        let (state, Settings { timing, quorum }) = (self.state(), self.settings());
-        let with_role = |role| {
-            let members = state.members.values().filter(|member| member.role == role);
-            members.map(|member| (member.name.clone(), member.address.clone())).collect()
-        };
-        ClusterSection {
-            directors: with_role(Role::Director),
-            witnesses: with_role(Role::Witness),
-            timing: timing.map(|timing| timing.to_string()),
-            quorum,
-            ..ClusterSection::default()
-        }
+/// The timing is `first` until the log changes it.
+pub(super) fn cluster_section(state: &State, first: Timing) -> ClusterSection {
+    let Settings { timing, quorum } = Settings::of(state, first);
+    let with_role = |role| {
+        let members = state.members.values().filter(|member| member.role == role);
+        members.map(|member| (member.name.clone(), member.address.clone())).collect()
+    };
+    ClusterSection {
+        directors: with_role(Role::Director),
+        witnesses: with_role(Role::Witness),
+        timing: timing.map(|timing| timing.to_string()),
+        quorum,
+        ..ClusterSection::default()
     }
 }

@@ -12,7 +12,7 @@ use crate::api::errors::{check_proposal, check_supported, find_node, no_instance
 use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done_if};
 use crate::api::grpc::forwarding::reply;
-use crate::api::grpc::wait::{wait_for_reports, wait_for_state};
+use crate::api::grpc::wait::{COMPLETION_TIMEOUT, wait_for_reports, wait_for_state};
 use crate::api::propose::propose_for;
 
 /// How often a move sets its pin, which a grant may [overtake](PinOutcome::Overtaken).
@@ -39,6 +39,7 @@ impl ControlService {
             let index = propose_for(&self.raft, author, Command::Pin { group, node }).await?.index;
             match self.wait_for_pin(Pin { group, node, index }, &request).await? {
                 PinOutcome::Arrived => {
+                    self.wait_for_revocations(index).await?;
                     self.wait_for_attachments(&[group]).await?;
                     self.wait_for_vote(&message).await?;
                     return Ok(done_if(state.pins.get(&group) != Some(&node), message));
@@ -76,6 +77,20 @@ impl ControlService {
             )
         };
         wait_for_state(&self.raft, |state| pin.outcome(state), pending).await
+    }
+
+    /// A holder whose lease was revoked after the entry at `index` still serves until its deadline.
+    async fn wait_for_revocations(&self, index: u64) -> Result<(), Status> {
+        let (state, mut liveness) = (self.state(), self.raft.liveness());
+        let cleared = liveness.wait_for(|now| !state.revokes_lease_after(now.cleared.max(index)));
+        match tokio::time::timeout(COMPLETION_TIMEOUT, cleared).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(_)) => Err(Status::unavailable("this node is stopping")),
+            Err(_) => Err(Status::deadline_exceeded(
+                "the former holder's lease is revoked, but has not run out yet; that takes up to \
+                 one ttl, which `leasehold timing` shows",
+            )),
+        }
     }
 
     async fn unpin(&self, request: MoveRequest) -> Reply<Done> {
@@ -118,6 +133,7 @@ impl ControlService {
             format!("{name} is drained, but still holds instances that no other director can take")
         };
         wait_for_state(&self.raft, empty, why).await?;
+        self.wait_for_revocations(entry.index).await?;
         self.wait_for_attachments(&drained_groups(&state, node)).await.map_err(|error| {
             Status::new(error.code(), format!("{name} is drained, but {}", error.message()))
         })?;

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use leasehold_model::{NodeId, Role};
+use leasehold_model::NodeId;
 use leasehold_node_core::quorum::votes::{can_pass_on_vote, share_a_vote, votes_with_spare};
 use leasehold_node_lease::membership;
 use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::{ChangeMemberRequest, Done};
 use leasehold_raft::identity::{Caller, NodeRights};
 use leasehold_raft::leadership::Reason;
-use leasehold_raft::state::{Command, State, WITNESS_REFUSAL};
+use leasehold_raft::state::{Command, State, WITNESS_REFUSAL, Withdrawal};
 use tonic::Status;
 
 use super::address;
@@ -64,11 +64,12 @@ impl ControlService {
         let node = find_node(&state, &name)?;
         let voted = state.members[&node].votes;
         if change != Change::Promote {
-            check_director_remains(&state, node, &name)?;
+            // Refuse before a drain or a change of leader.
+            refuse_if(state.last_director_refusal(node))?;
         }
         let may_leave = |asked| {
-            // Another director may lose its vote during the wait.
-            check_director_remains(&self.state(), node, &name)?;
+            // If another director loses its vote during the wait, this is the reason to give.
+            refuse_if(self.state().last_director_refusal(node))?;
             self.check_quorum_without(node, asked)
         };
         if matches!(change, Change::Demote | Change::Remove)
@@ -117,12 +118,7 @@ impl ControlService {
             self.demote(node, author).await?;
         }
         let drained = self.drain_before_removal(node, author).await?;
-        let removal = async {
-            // Another director may have lost its vote during the drain.
-            check_director_remains(&self.state(), node, name)?;
-            propose_for(&self.raft, author, Command::Remove { node }).await
-        };
-        removal.await.map_err(|status| {
+        self.withdraw(node, Withdrawal::Membership, author).await.map_err(|status| {
             let why = status.message();
             let kept = format!("{name} remains drained until you run `leasehold undrain {name}`");
             if drained { Status::new(status.code(), format!("{why}; {kept}")) } else { status }
@@ -136,8 +132,13 @@ impl ControlService {
 
     /// Takes the vote of `node`, and waits until it has left the voters. A spare leaves with it.
     async fn demote(&self, node: NodeId, author: &str) -> Result<(), Status> {
-        propose_for(&self.raft, author, Command::Vote { node, votes: false }).await?;
+        self.withdraw(node, Withdrawal::Vote, author).await?;
         self.wait_for_voter_set(node, false).await
+    }
+
+    async fn withdraw(&self, node: NodeId, what: Withdrawal, author: &str) -> Result<(), Status> {
+        let command = self.state().withdrawal(node, what).map_err(Status::failed_precondition)?;
+        propose_for(&self.raft, author, command).await.map(drop)
     }
 
     /// Transfers the leadership to another voter, so that this node can be demoted or removed.
@@ -205,21 +206,4 @@ impl ControlService {
             )
         })
     }
-}
-
-fn check_director_remains(state: &State, node: NodeId, name: &str) -> Result<(), Status> {
-    refuse_if(leaves_only_witnesses(state, node).then(|| {
-        format!(
-            "{name} is the last director that votes, and a witness can't change the cluster; \
-             promote another director, or remove the witness first"
-        )
-    }))
-}
-
-/// Whether the voters without `node` would all be witnesses.
-fn leaves_only_witnesses(state: &State, node: NodeId) -> bool {
-    let others = || state.members.iter().filter(|(id, member)| **id != node && member.votes);
-    state.role_of(node) == Some(Role::Director)
-        && others().count() > 0
-        && others().all(|(id, _)| state.leads_as_last_resort(*id))
 }

@@ -8,14 +8,14 @@ mod tests;
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use futures::{FutureExt, TryFutureExt};
 use hyper::http::request::Builder;
 use hyper::{Request, StatusCode, header};
 use leasehold_dataplane::Sources;
-use leasehold_model::NodeId;
+use leasehold_model::{Backoff, NodeId};
 use leasehold_node_config::cluster_file::S3Setting;
 use leasehold_node_core::quorum::spare_vote::Record;
 use leasehold_node_lease::spare_vote::{Arbiter, Call};
@@ -30,6 +30,13 @@ const ETAGS_KEPT: usize = 256;
 
 /// How often a claim is sent while the store refuses it and the record stays open.
 const CLAIM_ATTEMPTS: u32 = 4;
+
+/// The answers of a store that asks for a pause.
+const BUSY: [StatusCode; 2] = [StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE];
+
+/// The pauses for a busy store. Together they outlast a limit of one write a second.
+const BUSY_PAUSE: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_millis(400));
+const BUSY_PAUSES: usize = 5;
 
 pub(super) struct Bucket {
     url: String,
@@ -74,7 +81,7 @@ impl Bucket {
             }
         }
         let (body, mut has_quotes) = (format!("won {}\n", hex(node)), true);
-        for _ in 0..CLAIM_ATTEMPTS {
+        for attempt in 0..CLAIM_ATTEMPTS {
             let etag = self.open_etag(spare).context("the store sends no ETag")?;
             has_quotes = self.wants_quotes.get().copied().unwrap_or(has_quotes);
             let etag = if has_quotes { format!("\"{etag}\"") } else { etag };
@@ -87,7 +94,10 @@ impl Bucket {
                 }
                 StatusCode::PRECONDITION_FAILED => has_quotes = !has_quotes,
                 // A conflict is another request for the record, which may yet fail.
-                StatusCode::CONFLICT | StatusCode::NOT_FOUND => {}
+                StatusCode::CONFLICT => tokio::time::sleep(BUSY_PAUSE.delay(attempt)).await,
+                StatusCode::NOT_FOUND => {}
+                // The winner's write may have used up the limit.
+                status if BUSY.contains(&status) && attempt == 0 => {}
                 _ => bail!(refusal("PUT", &reply)),
             }
             let record = self.get(spare).await?;
@@ -126,7 +136,16 @@ impl Bucket {
         let credentials = credentials::read(&self.credentials_file).await?;
         aws::sign(&mut request, &credentials, &self.region, aws::S3, SystemTime::now())?;
         let (host, _) = host_and_port(request.uri());
-        self.pool.send(request, resend).await.with_context(|| format!("calling {host}"))
+        let mut pauses = BUSY_PAUSE.delays().take(BUSY_PAUSES);
+        loop {
+            let reply = self.pool.send(request.clone(), resend).await;
+            let reply = reply.with_context(|| format!("calling {host}"))?;
+            match pauses.next().filter(|_| resend != Resend::Never && BUSY.contains(&reply.status))
+            {
+                Some(pause) => tokio::time::sleep(pause).await,
+                None => return Ok(reply),
+            }
+        }
     }
 
     fn url_of(&self, spare: NodeId) -> String {

@@ -94,3 +94,13 @@ async fn only_no_such_key_is_a_missing_record() {
         assert!(error.contains(words) && !error.contains("SECRET"), "{error}");
     }
 }
+
+#[tokio::test]
+async fn a_busy_store_decides_no_claim_and_gets_no_open_twice() {
+    let busy = ("PUT", 429, "");
+    let mut steps = vec![busy, ("GET", 503, ""), STILL_OPEN];
+    steps.extend([busy, ("PUT", 412, ""), ("GET", 200, "won 2")]);
+    let (bucket, _directory) = bucket(steps).await;
+    assert!(bucket.open(SPARE).await.unwrap_err().contains("429"));
+    assert_eq!(bucket.claim(SPARE, NODE).await, Ok(Record::WonBy(NodeId(2))));
+}

@@ -1,0 +1,226 @@
+//! Tells a broken service from a check that marks a role, such as a database's primary, by comparing
+//! the directors' results. docs/conditions.md has the rules.
+
+use leasehold_model::{
+    Code, Condition, ItemKind, ItemResult, Notify, Severity, TrackedItem, Tracking,
+};
+use leasehold_raft_core::state::{CommonResults, ITEM_RESULTS, State};
+
+use crate::host::tracking::{LINK, weight};
+use crate::placement::{Candidacy, Director, PlacementSlot};
+
+/// The steady results that a holder shares with another director, and that `state` lacks.
+pub(crate) fn new_common_results(
+    state: &State,
+    directors: &[Director<'_>],
+    slots: &[PlacementSlot<'_>],
+) -> CommonResults {
+    // A result under an earlier revision may be that of another command.
+    let current = || {
+        let reports =
+            directors.iter().filter_map(|director| Some((director.node, director.report?)));
+        reports.filter(|(_, report)| report.tracked == Some(state.revision))
+    };
+    let holds = |node| slots.iter().any(|slot| slot.holder == Some(node));
+    // An earlier release would store only the scripts, and its state would differ.
+    let can_store = |item: TrackedItem<'_>| {
+        item.kind == ItemKind::Script || state.common_format() >= ITEM_RESULTS
+    };
+    let mut common = CommonResults::new();
+    for (holder, report) in current().filter(|(node, _)| holds(*node)) {
+        for (key, result) in report.items.iter().filter(|(_, result)| result.is_steady) {
+            if TrackedItem::find(&state.config, key).is_some_and(can_store)
+                && current()
+                    .any(|(node, other)| node != holder && other.items.get(key) == Some(result))
+            {
+                common.insert((key.clone(), result.passes));
+            }
+        }
+    }
+    &common - &state.common_results
+}
+
+/// What the failure of a director's tracked items means.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Meaning {
+    Fault,
+    /// The director lacks the role that the group's clients need.
+    LacksRole,
+    /// The director has another role, which the group accepts too.
+    HasOtherRole,
+}
+
+/// The tracked items of one group, on all directors that may hold it.
+pub(super) struct GroupItems<'a> {
+    pub(super) state: &'a State,
+    pub(super) slot: &'a PlacementSlot<'a>,
+    pub(super) all: &'a [(&'a Director<'a>, &'a Candidacy)],
+}
+
+/// An item that the group tracks, with its result on one director.
+struct Reading<'a> {
+    key: &'a str,
+    item: TrackedItem<'a>,
+    result: ItemResult,
+    /// The code of the condition that names its failure.
+    code: Option<Code>,
+}
+
+impl GroupItems<'_> {
+    pub(super) fn meaning(&self, director: &Director<'_>, failure: &Condition) -> Meaning {
+        let is_weighted = failure.code == Code::TrackingWarning;
+        let readings = self.readings(director);
+        let failed = Vec::from_iter(readings.iter().filter(|reading| {
+            reading.code.is_some_and(|code| (code == Code::TrackingWarning) == is_weighted)
+        }));
+        // Without a weight, the director would never get to run the script that starts the service.
+        let may_start = is_weighted && self.has_takeover_script(director);
+        let is_broken = |reading: &&Reading<'_>| {
+            self.has_lost_common_result(reading) || (reading.result.is_dead && !may_start)
+        };
+        if failure.subject == LINK || failed.iter().any(is_broken) {
+            return Meaning::Fault;
+        }
+        let accepts_other_role = |failed: &&Reading<'_>| {
+            let role = self.opposite_role(director, failed);
+            let role = readings.iter().find(|reading| Some(reading.key) == role);
+            role.is_some_and(|role| self.are_tracked_apart(director, failed.item, role.item))
+        };
+        if is_weighted && !failed.is_empty() && failed.iter().all(accepts_other_role) {
+            return Meaning::HasOtherRole;
+        }
+        let has_opposites = !failed.is_empty()
+            && failed.iter().all(|reading| self.opposite_role(director, reading).is_some());
+        // An earlier release reports some failures without their results.
+        let is_known = !failed.is_empty() || self.state.common_format() < ITEM_RESULTS;
+        let may_be_holders_check = failure.code == Code::ScriptFailed || (is_weighted && is_known);
+        let is_role =
+            has_opposites || (may_be_holders_check && self.spares_only_the_holder(failure.code));
+        if is_role && self.slot.holder != Some(director.node) {
+            Meaning::LacksRole
+        } else {
+            Meaning::Fault
+        }
+    }
+
+    /// A file or a reversed item lowers the priority without failing. That is a fault if the directors
+    /// have had the other result in common, and otherwise only a doubt.
+    pub(super) fn lowered_priority(
+        &self,
+        director: &Director<'_>,
+        own: &Candidacy,
+    ) -> Option<Condition> {
+        let better = || self.all.iter().filter(|(_, rival)| rival.rank.delta > own.rank.delta);
+        better().next().filter(|_| !own.has(Code::TrackingWarning))?;
+        let mut differing = self.readings(director).into_iter().filter(|reading| {
+            let other = Some(!reading.result.passes);
+            reading.code.is_none()
+                && better().any(|(rival, _)| passes_on(rival, reading.key) == other)
+                && !self.is_tracked_both_ways(director, reading.item)
+        });
+        differing.find_map(|reading| {
+            let is_fault = self.has_lost_common_result(&reading);
+            let severity = if is_fault { Severity::Warning } else { Severity::Notice };
+            let found = Condition::new(
+                Code::TrackingWarning,
+                format!("{} lowers the priority", reading.item),
+            );
+            (is_fault || own.rank.delta < 0).then(|| found.with_severity(severity))
+        })
+    }
+
+    /// Whether some instance, such as the writer's, tracks only one of the two items.
+    fn are_tracked_apart(
+        &self,
+        director: &Director<'_>,
+        first: TrackedItem<'_>,
+        second: TrackedItem<'_>,
+    ) -> bool {
+        self.all_tracking(director)
+            .any(|own| first.entry_in(&own).is_some() != second.entry_in(&own).is_some())
+    }
+
+    /// Whether one instance wants the item to pass, and another wants it to fail.
+    fn is_tracked_both_ways(&self, director: &Director<'_>, item: TrackedItem<'_>) -> bool {
+        let entries = || self.all_tracking(director).filter_map(|own| item.entry_in(&own));
+        item.kind != ItemKind::File
+            && entries().any(|entry| entry.reverse)
+            && entries().any(|entry| !entry.reverse)
+    }
+
+    fn all_tracking(&self, director: &Director<'_>) -> impl Iterator<Item = Tracking> {
+        let config = &self.state.config;
+        let of_instances = config.instances.values().map(|own| own.tracking_at(director.name));
+        of_instances.chain(config.sync_groups.values().map(|own| own.tracking_at(director.name)))
+    }
+
+    fn readings<'b>(&self, director: &Director<'b>) -> Vec<Reading<'b>> {
+        let (config, name) = (&self.state.config, director.name);
+        let of_group = config.sync_groups.get(self.slot.name).map(|group| group.tracking_at(name));
+        let of_instances = self.slot.members.iter().map(|(_, instance)| instance.tracking_at(name));
+        let mut readings = Vec::new();
+        for tracking in of_instances.chain(of_group) {
+            let results = director.report.into_iter().flat_map(|report| &report.items);
+            readings.extend(results.filter_map(|(key, result)| {
+                let item = TrackedItem::find(config, key)?;
+                let is_file = item.kind == ItemKind::File;
+                let (weight, reverse) =
+                    weight(item.entry_in(&tracking)?, item.defined_weight(config)?, is_file.into());
+                let code = match weight {
+                    0 => (result.passes == reverse).then_some(Code::TrackingFault),
+                    _ => (!result.passes && !reverse && !is_file).then_some(Code::TrackingWarning),
+                };
+                Some(Reading { key, item, result: *result, code })
+            }));
+        }
+        readings
+    }
+
+    fn has_lost_common_result(&self, reading: &Reading<'_>) -> bool {
+        self.state.common_results.contains(&(reading.key.to_owned(), !reading.result.passes))
+    }
+
+    /// The item that passes exactly where `failed` fails, if neither has a second such partner.
+    fn opposite_role<'b>(&self, director: &Director<'b>, failed: &Reading<'_>) -> Option<&'b str> {
+        let results = &director.report?.items;
+        let reporting =
+            || self.all.iter().map(|(other, _)| other).filter(|other| other.report.is_some());
+        let only_opposite = |key: &str| {
+            let mut opposites = results.keys().filter(|candidate| {
+                reporting().all(|other| {
+                    let both = passes_on(other, key).zip(passes_on(other, candidate));
+                    both.is_some_and(|(first, second)| first != second)
+                })
+            });
+            opposites.next().filter(|_| opposites.next().is_none()).map(String::as_str)
+        };
+        let is_split =
+            reporting().any(|other| passes_on(other, failed.key) == Some(!failed.result.passes));
+        only_opposite(failed.key).filter(|role| is_split && only_opposite(role).is_some())
+    }
+
+    /// Whether every standby has a failure with this code, and the holder has none.
+    fn spares_only_the_holder(&self, code: Code) -> bool {
+        let is_failure =
+            |found: &Condition| found.code == code && found.severity > Severity::Notice;
+        let fits = |(director, candidacy): &(&Director<'_>, &Candidacy)| {
+            director.report.is_none()
+                || match self.slot.holder == Some(director.node) {
+                    true => !candidacy.has(code),
+                    false => candidacy.conditions.iter().any(is_failure),
+                }
+        };
+        self.slot.holder.is_some() && self.slot.owner.is_none() && self.all.iter().all(fits)
+    }
+
+    fn has_takeover_script(&self, Director { name, .. }: &Director<'_>) -> bool {
+        let group = self.state.config.sync_groups.get(self.slot.name);
+        let of_instances = self.slot.members.iter().map(|(_, instance)| instance.notify_at(name));
+        let mut all = of_instances.chain(group.map(|group| group.notify_at(name)));
+        all.any(|Notify { notify, notify_master, .. }| notify.or(notify_master).is_some())
+    }
+}
+
+fn passes_on(director: &Director<'_>, key: &str) -> Option<bool> {
+    Some(director.report?.items.get(key)?.passes)
+}
