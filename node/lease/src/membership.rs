@@ -197,6 +197,7 @@ fn current_view(raft: &RaftNode, timeout: Duration) -> MembershipView {
     MembershipView {
         voter_sets,
         answering: all.filter(|node| raft.reaches(*node, timeout)).collect(),
+        failed: raft.liveness().borrow().failed_members(),
         caught_up: learners
             .keys()
             .copied()

@@ -40,6 +40,8 @@ pub struct MembershipView {
     pub learners: BTreeSet<NodeId>,
     /// The nodes that respond to the leader, including the leader itself.
     pub answering: BTreeSet<NodeId>,
+    /// The members whose renewals have stopped.
+    pub failed: BTreeSet<NodeId>,
     /// The learners that lack at most the last few log entries.
     pub caught_up: BTreeSet<NodeId>,
     /// The members that the [default quorum counts on](crate::quorum::votes::counted_on), even while they are down.
@@ -64,12 +66,15 @@ impl MembershipView {
             _ => return Steps { ready: vec![Step::Settle], waiting: Vec::new() },
         };
         let gone = voters.union(&self.learners).filter(|node| !wanted.contains_key(node));
+        // A removed member may be switched off at any time, so the majority must not come to need it.
+        let has_removed_voter = voters.iter().any(|node| !wanted.contains_key(node));
+        let may_demote = |node| !has_removed_voter || self.failed.contains(node);
         let mut steps: Vec<Step> = gone.map(|node| Step::Remove(*node)).collect();
         steps.extend(wanted.iter().filter_map(|(node, votes)| {
             match (votes, voters.contains(node), self.learners.contains(node)) {
                 (_, false, false) => Some(Step::Learn(*node)),
                 (true, false, true) => Some(Step::Promote(*node)),
-                (false, true, _) => Some(Step::Demote(*node)),
+                (false, true, _) => may_demote(node).then_some(Step::Demote(*node)),
                 (true, true, _) | (false, false, true) => None,
             }
         }));
@@ -176,7 +181,7 @@ mod tests {
             caught_up: learners.clone(),
             learners,
             answering: nodes(answering.iter().copied()),
-            counted_on: BTreeSet::new(),
+            ..MembershipView::default()
         }
     }
 
@@ -224,6 +229,17 @@ mod tests {
         assert_eq!(steps.ready, [Step::Remove(NodeId(3))]);
         let alone = view(&[1, 2], &[], &[1, 2]);
         assert_eq!(alone.steps(&wanted([1])).ready, [Step::Remove(NodeId(2))]);
+    }
+
+    #[test]
+    fn no_running_member_loses_its_vote_before_a_removed_member() {
+        let wanted = [(NodeId(1), true), (NodeId(2), false)].into();
+        let ready = |voters, answering| view(voters, &[], answering).steps(&wanted).ready;
+        assert_eq!(ready(&[1, 2, 3], &[1, 3]), []);
+        assert_eq!(ready(&[1, 2, 3], &[1, 2, 3]), [Step::Remove(NodeId(3))]);
+        assert_eq!(ready(&[1, 2], &[1, 2]), [Step::Demote(NodeId(2))]);
+        let beside_dead = MembershipView { failed: nodes([2]), ..view(&[1, 2, 3], &[], &[1, 3]) };
+        assert_eq!(beside_dead.steps(&wanted).ready, [Step::Demote(NodeId(2))]);
     }
 
     #[test]

@@ -52,6 +52,7 @@ impl VotingMembers {
             let wanted = wanted_voters(&self.state, &self.down);
             let all: BTreeSet<_> = self.state.members.keys().copied().collect();
             let view = MembershipView {
+                failed: BTreeSet::new(),
                 voter_sets: self.state.voters.clone(),
                 learners: &all - self.voters(),
                 answering: self
