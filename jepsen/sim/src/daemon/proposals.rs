@@ -40,6 +40,7 @@ pub(crate) enum OperatorRequest {
     Drain(usize, bool),
     /// Pin the group to a host.
     Pin(GroupId, usize),
+    Unpin(GroupId),
     /// `move` and `unpin` for the instance that prefers this host, if a client check has moved it.
     MoveBack,
     /// Grant the group to a host, whether or not its holder has failed.
@@ -179,6 +180,7 @@ async fn handle_request(parts: Parts, raft: RaftNode, request: OperatorRequest) 
             Some(node) => propose(&raft, Command::Pin { group, node }).await.map(drop),
             None => Ok(()),
         },
+        OperatorRequest::Unpin(group) => propose(&raft, Command::Unpin { group }).await.map(drop),
         OperatorRequest::Remove(host) => match node(host) {
             Some(node) => propose(&raft, Command::Remove { node }).await.map(drop),
             None => Ok(()),

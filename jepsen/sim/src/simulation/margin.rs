@@ -5,6 +5,7 @@ use serde_json::json;
 
 use super::healing::Handicap;
 use super::{Checked, SECOND, Simulation, TICK};
+use crate::daemon::OperatorRequest;
 use crate::host::Host;
 use crate::world::MachineFault;
 
@@ -21,7 +22,7 @@ impl Simulation {
         if self.settings.shape.is_pair() && !self.settings.shape.has_arbiter {
             return self.fail_if_promised(self.holder_of(1), "no fault");
         }
-        self.restart_unproven_directors()?;
+        self.try_unproven_directors()?;
         self.require_promise()?;
         let director = self.random.below(self.settings.shape.directors);
         let fault = match self.random.below(5) {
@@ -36,6 +37,11 @@ impl Simulation {
         self.impose(&fault);
         let age = self.random.pick(&FAULT_AGES);
         self.wait(age)?;
+        // A restart repairs nothing, so it must not bring the promise back.
+        if self.random.one_in(3) {
+            self.kill(director, 100, true);
+            self.wait(FAULT_AGES[0])?;
+        }
         let any = self.random.below(self.hosts.len());
         let victim = self.random.pick(&[self.holder_of(1), self.holder_of(2), any]);
         self.fail_if_promised(victim, &format!("{fault:?}"))
@@ -49,12 +55,24 @@ impl Simulation {
         self.require_service_without(host, "its return")
     }
 
-    /// A restart makes the cluster forget a director's failed client checks.
-    fn restart_unproven_directors(&mut self) -> Checked {
+    /// Runs the commands of each notice about an unproven director.
+    fn try_unproven_directors(&mut self) -> Checked {
         for host in 0..self.hosts.len() {
-            let mut failures = self.hosts[0].applied.client_check_failures.iter();
-            if failures.any(|(_, node)| Some(*node) == self.hosts[host].node()) {
-                self.kill(host, 100, true);
+            let node = self.hosts[host].node();
+            let groups = Vec::from_iter(self.hosts[0].applied.client_records.keys().copied());
+            for group in groups {
+                let is_proven = |this: &Self| {
+                    let record = this.hosts[0].applied.client_records.get(&group);
+                    record.zip(node).is_none_or(|(record, node)| !record.unproven.contains(&node))
+                };
+                if is_proven(self) {
+                    continue;
+                }
+                self.hosts[host].submit(OperatorRequest::Pin(group, host));
+                if !self.wait_until(self.heal_limit(), is_proven)? {
+                    return self.fail(format!("host {host} stays unproven after a move"));
+                }
+                self.hosts[host].submit(OperatorRequest::Unpin(group));
                 self.heal_and_judge(None)?;
             }
         }

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 use leasehold_model::{Backoff, Code, Condition, GroupId, NodeId};
-use leasehold_raft_core::state::{ClientRecord, ClientRecords};
+use leasehold_raft_core::state::{ClientRecord, ClientRecords, UNPROVEN_DIRECTORS};
 
 use super::board::Board;
 use super::clients::may_help;
@@ -63,11 +63,12 @@ fn nth_delay(waits: Backoff, count: u32) -> Duration {
 }
 
 /// The records that have to change, and the time until the next wait ends. `age_of` returns for how
-/// long a group's record and lease have been unchanged.
+/// long a group's record and lease have been unchanged. Every member reads `format`.
 pub(crate) fn review_client_records(
     members: &[Director<'_>],
     slots: &[PlacementSlot<'_>],
     leader: NodeId,
+    format: u8,
     age_of: impl Fn(GroupId) -> Duration,
 ) -> (ClientRecords, Option<Duration>) {
     let (mut changed, mut waits, mut board) = (ClientRecords::new(), Vec::new(), None);
@@ -79,7 +80,10 @@ pub(crate) fn review_client_records(
         };
         let board = board.get_or_insert_with(|| Board::new(members, slots, leader));
         let age = age_of(slot.group);
-        let next = board.next_record(index, &clients, age);
+        let mut next = board.next_record(index, &clients, age);
+        if format < UNPROVEN_DIRECTORS {
+            next.unproven.clear();
+        }
         let unchecked = (!next.failed.is_empty()).then_some(CLIENT_UNCHECKED_FOR);
         let ends = [round_wait(&next), return_wait(&next), unchecked].into_iter().flatten();
         waits.extend(ends.filter(|end| *end > age).map(|end| end.saturating_sub(age)));
@@ -148,6 +152,11 @@ impl Board<'_> {
         record.delays_return = return_wait(&record).is_some_and(|wait| age < wait);
         // It returns only once, so that an operator's `move` lasts.
         record.began_on.take_if(|first| *first == holder && record.failed.len() > 1);
+        if clients.has_failed() {
+            record.unproven.insert(holder);
+        } else if clients.has_passed() {
+            record.unproven.remove(&holder);
+        }
         if clients.calls_for_move() {
             if round_wait(&record).is_some_and(|wait| age >= wait) {
                 record.failed.clear();

@@ -60,7 +60,12 @@ impl<'a, 'b> Clients<'a, 'b> {
     }
 
     pub(super) fn calls_for_move(&self) -> bool {
-        !self.slot.paused && self.failures().any(|failure| failure.may_move)
+        !self.slot.paused && self.has_failed()
+    }
+
+    /// Whether a failure of the client check is confirmed.
+    pub(super) fn has_failed(&self) -> bool {
+        self.failures().any(|failure| failure.may_move)
     }
 
     /// Whether any member runs a client check of this group.

@@ -30,6 +30,13 @@ pub struct ClientRecord {
     pub setbacks: u32,
     /// Such a director has to wait before it takes the group back.
     pub delays_return: bool,
+    /// The directors on which its latest result is a failure. Placement does not read this.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unproven: BTreeSet<NodeId>,
+}
+
+pub(super) fn has_unproven(records: &ClientRecords) -> bool {
+    records.values().any(|record| !record.unproven.is_empty())
 }
 
 impl State {

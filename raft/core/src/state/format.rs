@@ -4,6 +4,7 @@
 //! So each daemon announces at startup the latest format that it reads. An entry is proposed only
 //! once all members read its format.
 
+use super::client_checks::has_unproven;
 use super::common_results::has_other_items;
 use super::config_format::{
     format_of, format_of_change, global_needs_format_10, has_shared, need_format_8, needs_format_9,
@@ -31,11 +32,14 @@ use crate::lease::Timing;
 ///    predecessor, transactions, unconfirmed changes, and events about forks;
 /// 10. [`Command::Forks`], [`Command::Overrule`], [`Command::ClientRecords`], checkpoints,
 ///     alerts, migrations, spare votes, earlier predecessors, and outages that the new holder records;
-/// 11. [`Command::Withdraw`], and common results of other tracked items than scripts.
+/// 11. [`Command::Withdraw`], unproven directors, and common results of other tracked items than scripts.
 pub const FORMAT: u8 = 11;
 
 /// The first format with the common results of endpoints, processes and files.
 pub const ITEM_RESULTS: u8 = 11;
+
+/// The first format in which a [`ClientRecord`](super::ClientRecord) names the unproven directors.
+pub const UNPROVEN_DIRECTORS: u8 = 11;
 
 /// The first format with [`Command::Withdraw`].
 pub(super) const WITHDRAWALS: u8 = 11;
@@ -122,6 +126,7 @@ impl Command {
             Self::Asked { command, .. } if let Self::Pause(_) = &**command => LINEAGE,
             Self::SpareVote(_) => SPARE_VOTE,
             Self::Alert(_) => ALERTS,
+            Self::ClientRecords { records, .. } if has_unproven(records) => UNPROVEN_DIRECTORS,
             Self::ClientRecords { .. } => CLIENT_RECORDS,
             Self::Record { news } if news.iter().any(JournalRecord::has_precision) => OUTAGES,
             Self::Credentials(_) | Self::Enrol { .. } | Self::OwnRealServers { .. } => CREDENTIALS,
@@ -202,6 +207,9 @@ impl State {
     pub fn format(&self) -> u8 {
         if has_other_items(&self.common_results) {
             return ITEM_RESULTS;
+        }
+        if has_unproven(&self.client_records) {
+            return UNPROVEN_DIRECTORS;
         }
         if self.forks.is_some() || self.predecessors().nth(1).is_some() {
             return VERDICTS;

@@ -59,7 +59,7 @@ pub use event::{Event, EventKind, JournalRecord, Move, MoveDetails, OperatorActi
 pub use forks::{ForkId, Forks, RECOVER_COMMANDS, Verdict, VerdictKind, Winner};
 pub use format::{
     ALERTS, CHANGES, CLIENT_RECORDS, CREDENTIALS, EVENTS, FIRST, FORMAT, ITEM_RESULTS, LINEAGE,
-    OUTAGES, SPARE_VOTE, VERDICTS, VOTER_RENEWALS,
+    OUTAGES, SPARE_VOTE, UNPROVEN_DIRECTORS, VERDICTS, VOTER_RENEWALS,
 };
 pub use history::{
     BYTES_KEPT, History, MESSAGE_MAX, Note, Origin, REVISIONS_KEPT, RevisionNotFound, RevisionView,

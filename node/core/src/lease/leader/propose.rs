@@ -41,10 +41,9 @@ impl Leader {
         let (directors, mut slots) = (input.directors(), input.slots());
         let relief = self.relieve_silent_holders(&directors, &mut slots, now);
         let placement = self.placer.place(&directors, &slots, self.node, now);
-        let (records, wait) = match state.common_format() >= CLIENT_RECORDS {
-            true => placement::review_client_records(&directors, &slots, self.node, |group| {
-                self.record_ages.age_of(group, now)
-            }),
+        let (format, age_of) = (state.common_format(), |group| self.record_ages.age_of(group, now));
+        let (records, wait) = match format >= CLIENT_RECORDS {
+            true => placement::review_client_records(&directors, &slots, self.node, format, age_of),
             false => Default::default(),
         };
         // A turn that is not recorded would be repeated.
@@ -87,7 +86,7 @@ impl Leader {
             .collect();
         let results = new_common_results(state, &directors, &slots);
         self.propose(&changes, None);
-        if !results.is_empty() && state.common_format() >= LINEAGE {
+        if !results.is_empty() && format >= LINEAGE {
             let command = Command::CommonResults { revision: state.revision, results };
             self.propose_once(Subject::CommonResults, command);
         }

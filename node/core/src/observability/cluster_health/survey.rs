@@ -247,9 +247,11 @@ fn unproven(
     own: &Candidacy,
     slot: &PlacementSlot<'_>,
 ) -> Option<Condition> {
-    let is_unproven = slot.holder != Some(director.node)
-        && slot.client_check_failures.contains(&director.node)
-        && !own.has(Code::ClientCheckFailedBefore);
+    // Beside an earlier release, the record names nobody.
+    let has_failed = slot.client_record.is_some_and(|all| all.unproven.contains(&director.node))
+        || slot.client_check_failures.contains(&director.node);
+    let is_unproven =
+        has_failed && slot.holder != Some(director.node) && !own.has(Code::ClientCheckFailedBefore);
     let (instance, _) = slot.members.first().filter(|_| is_unproven)?;
     let why = "it is unproven, since the client check failed when it last held the instance";
     Some(Condition::new(Code::DirectorUnproven, why).with_remedy(format!(

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_model::{ClientCheck, ClientFailure, Config, Instance, SyncGroup};
-use leasehold_raft_core::state::{CLIENT_RECORDS, LINEAGE, PauseChange};
+use leasehold_model::{ClientCheck, ClientFailure, Code, Config, Instance, SyncGroup};
+use leasehold_raft_core::state::{CLIENT_RECORDS, LINEAGE, PauseChange, UNPROVEN_DIRECTORS};
 
 use super::*;
 use crate::host::client_probes::{ClientProbes, Outcome};
@@ -71,10 +71,14 @@ impl Checked {
     }
 
     fn verdict(&self) -> HealthVerdict {
+        self.health().verdict
+    }
+
+    fn health(&self) -> ClusterHealth {
         let LeaderWithDirectors { state, leader, .. } = &self.site;
         let input = PlacementInput::new(state, &leader.reports, |_, _| false);
         let preview = FailoverPreview::of(state, &input.directors(), &input.slots(), DS3);
-        ClusterHealth::new(Vec::new(), preview.findings.as_ref(), 1).verdict
+        ClusterHealth::new(Vec::new(), preview.findings.as_ref(), 1)
     }
 
     /// Lets time pass. Returns each move's second and new holder.
@@ -134,6 +138,41 @@ fn the_moves_in_an_hour_of_a_fault_that_follows_the_vip() {
         let waits = rounds.windows(2).map(|pair| pair[1][0].0 - pair[0][directors - 1].0);
         assert_eq!(Vec::from_iter(waits.take(7)), [10, 20, 40, 80, 160, 300, 300]);
     }
+}
+
+#[test]
+fn a_director_is_unproven_until_the_check_passes_on_it_whether_or_not_it_restarts() {
+    for (format, is_remembered) in [(CLIENT_RECORDS, false), (UNPROVEN_DIRECTORS, true)] {
+        let mut site = Checked::start(1, format, &[]);
+        site.edit("V0", |instance| instance.preempt = false);
+        let names_ds1 = |site: &Checked| {
+            let mut all = site.health().conditions.into_iter();
+            all.any(|found| found.code == Code::DirectorUnproven && found.members.contains("ds1"))
+        };
+        site.run(3);
+        site.closed = vec![DS1];
+        assert_eq!((site.run(70), names_ds1(&site)), (vec![DS2], true));
+        assert_eq!(site.site.state.format(), format);
+        site.site.commit(Command::Started { node: DS1, incarnation: 2, format });
+        assert_eq!((site.run(3), names_ds1(&site)), (vec![], is_remembered));
+        site.closed.clear();
+        for node in [DS1, DS2] {
+            site.site.commit(Command::Pin { group: GROUP, node });
+            site.run(3);
+            assert_eq!((site.holder(), names_ds1(&site)), (node, false));
+        }
+    }
+}
+
+#[test]
+fn a_director_that_fails_the_check_during_a_pause_is_unproven_too() {
+    let mut site = Checked::start(1, UNPROVEN_DIRECTORS, &[]);
+    site.run(3);
+    let (duration_ms, (author, message)) = (100_000, Default::default());
+    site.site.commit(Command::Pause(PauseChange::Begin { duration_ms, author, message }));
+    site.closed = vec![DS1];
+    assert_eq!(site.run(10), []);
+    assert_eq!(site.site.state.client_records[&GROUP].unproven, [DS1].into());
 }
 
 #[test]
