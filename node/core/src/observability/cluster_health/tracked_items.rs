@@ -2,7 +2,7 @@
 //! the directors' results. docs/conditions.md has the rules.
 
 use leasehold_model::{
-    Code, Condition, ItemKind, ItemResult, Notify, Severity, TrackedItem, Tracking,
+    Code, Condition, Config, ItemKind, ItemResult, Notify, Severity, TrackedItem, Tracking,
 };
 use leasehold_raft_core::state::{CommonResults, ITEM_RESULTS, State};
 
@@ -37,7 +37,29 @@ pub(crate) fn new_common_results(
             }
         }
     }
-    &common - &state.common_results
+    let mut new = &common - &state.common_results;
+    new.retain(|(key, passes)| !passes || !may_be_shared_role(&state.config, directors, key));
+    new
+}
+
+/// Whether another check that should pass has the opposite result on every director. Two replicas
+/// both pass the replica's check, during a switchover or beside a third director.
+fn may_be_shared_role(config: &Config, directors: &[Director<'_>], key: &str) -> bool {
+    let reporting = || directors.iter().filter(|director| passes_on(director, key).is_some());
+    let is_opposite = |director: &Director<'_>, other: &str| {
+        let item = TrackedItem::find(config, other).filter(|item| item.kind != ItemKind::File)?;
+        let result = director.report?.items.get(other).filter(|result| !result.is_dead)?;
+        let mut entries = all_tracking(config, director).filter_map(|own| item.entry_in(&own));
+        Some(passes_on(director, key)? != result.passes && entries.any(|entry| !entry.reverse))
+    };
+    let first = reporting().next().and_then(|director| director.report);
+    let mut others = first.into_iter().flat_map(|report| report.items.keys());
+    others.any(|other| reporting().all(|director| is_opposite(director, other) == Some(true)))
+}
+
+fn all_tracking(config: &Config, director: &Director<'_>) -> impl Iterator<Item = Tracking> {
+    let of_instances = config.instances.values().map(|own| own.tracking_at(director.name));
+    of_instances.chain(config.sync_groups.values().map(|own| own.tracking_at(director.name)))
 }
 
 /// What the failure of a director's tracked items means.
@@ -136,22 +158,17 @@ impl GroupItems<'_> {
         first: TrackedItem<'_>,
         second: TrackedItem<'_>,
     ) -> bool {
-        self.all_tracking(director)
+        all_tracking(&self.state.config, director)
             .any(|own| first.entry_in(&own).is_some() != second.entry_in(&own).is_some())
     }
 
     /// Whether one instance wants the item to pass, and another wants it to fail.
     fn is_tracked_both_ways(&self, director: &Director<'_>, item: TrackedItem<'_>) -> bool {
-        let entries = || self.all_tracking(director).filter_map(|own| item.entry_in(&own));
+        let entries =
+            || all_tracking(&self.state.config, director).filter_map(|own| item.entry_in(&own));
         item.kind != ItemKind::File
             && entries().any(|entry| entry.reverse)
             && entries().any(|entry| !entry.reverse)
-    }
-
-    fn all_tracking(&self, director: &Director<'_>) -> impl Iterator<Item = Tracking> {
-        let config = &self.state.config;
-        let of_instances = config.instances.values().map(|own| own.tracking_at(director.name));
-        of_instances.chain(config.sync_groups.values().map(|own| own.tracking_at(director.name)))
     }
 
     fn readings<'b>(&self, director: &Director<'b>) -> Vec<Reading<'b>> {

@@ -113,8 +113,20 @@ fn a_readers_vip_accepts_either_role() {
     let mut world = site(&format!("track_script = {{ a = 10, b = 5 }}\n{WRITER}"));
     assert_eq!(headline(&mut world, "script", &["a", "b"]), SURVIVES);
     assert_eq!(headline(&mut world, "script", &["a", ""]), DEGRADED);
+    headline(&mut world, "script", &["a", "a"]);
+    assert_eq!(headline(&mut world, "script", &["a", "b"]), SURVIVES, "after two replicas");
+    assert_eq!(headline(&mut world, "script", &["", "b"]), DEGRADED);
     headline(&mut world, "script", &["ab", "ab"]);
     assert_eq!(headline(&mut world, "script", &["a", "b"]), DEGRADED, "two services");
+}
+
+#[test]
+fn a_replicas_check_stays_a_role_after_a_switchover_but_a_service_becomes_none() {
+    let mut world = site(&format!("track_script.a = 0\n{WRITER}"));
+    headline(&mut world, "script", &["a", "a"]);
+    assert_eq!(headline(&mut world, "script", &["a", "b"]), NO_MARGIN);
+    headline(&mut world, "script", &["a", "ab"]);
+    assert_eq!(headline(&mut world, "script", &["a", "b"]), DEGRADED);
 }
 
 #[test]
