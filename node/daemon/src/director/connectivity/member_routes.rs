@@ -10,7 +10,7 @@ use leasehold_dataplane::host_routing::{routes_to, rules_for};
 use leasehold_dataplane::links::Link;
 use leasehold_model::{Config, NodeId};
 use leasehold_node_core::changes::plan::{Findings, HostNetwork, MemberRoutes, RoutingChange};
-use leasehold_raft::state::State;
+use leasehold_raft::state::{FAULT_TOLERANT, State};
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
@@ -39,6 +39,9 @@ pub(super) async fn probe(
         sources: if listening.is_empty() { own } else { listening },
         routes: routes_to(addresses.handle(), links, &targets).await?,
         rules: rules_for(addresses.handle(), &targets).await?,
+        can_be_outvoted: state.voters.iter().all(|voters| {
+            voters.iter().filter(|voter| !voter.is_spare()).count() >= FAULT_TOLERANT
+        }),
     };
     for (member, mut at) in state.members.values().zip(resolved) {
         if member.name == host.director {

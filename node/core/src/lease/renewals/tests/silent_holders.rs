@@ -5,6 +5,7 @@ use leasehold_raft_core::state::Note;
 
 use super::cluster::CONFIG;
 use super::*;
+use crate::placement::timers::GRACE_TTLS;
 
 const RULE: &str = "virtual_rules = ['from 192.0.2.0/24 table 100']\n";
 const OTHER_RULE: &str = "virtual_rules = ['from 192.0.2.1 table 100']\n";
@@ -39,6 +40,17 @@ fn a_move_a_drain_and_a_rollback_revoke_the_lease() {
         cluster.commit(command);
         assert!(cluster.run(3 * TTL_MS) <= MARGINS_MS);
         assert_eq!(cluster.answerer(), Some(to));
+    }
+}
+
+#[test]
+#[ignore = "slow"]
+fn the_rollback_of_a_new_instance_revokes_the_lease_once_its_holder_is_overdue() {
+    for group in ["", "[sync_group.both]\nmembers = ['web', 'mail']"] {
+        let mut cluster = silent_after(&[&format!("{MAIL}{RULE}{group}")]);
+        cluster.commit(change(""));
+        cluster.run((GRACE_TTLS + 3) * TTL_MS);
+        assert_eq!((cluster.answerer(), cluster.state.retiring.len()), (Some(DS2), 0));
     }
 }
 
