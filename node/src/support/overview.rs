@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use leasehold_daemon::support::utc::utc;
-use leasehold_model::Code;
+use leasehold_model::{Code, Severity};
 use leasehold_node_core::observability::events::{describe_outage, time_of_day};
 use leasehold_node_core::observability::status::{
     Check, Cluster, Instance, Member, Priority, RealServer, Status, VirtualServer,
@@ -23,8 +23,8 @@ pub(crate) fn status(sheet: &mut Sheet, status: &Status, shows_all: bool) {
     sheet.gap();
     let cluster = &status.cluster;
     let (shown, hidden) =
-        shorten(&status.instances, limit, |_| 1, |instance| instance.unserved.is_some());
-    instances(sheet, &shown, cluster);
+        shorten(&status.instances, limit, |_| 1, |instance| state(instance, status) != "served");
+    instances(sheet, &shown, status);
     note_hidden(sheet, hidden, "instances");
     adverts(sheet, &shown, status);
     sheet.gap();
@@ -55,7 +55,7 @@ fn shorten<T>(
     list: &[T],
     limit: usize,
     rows: fn(&T) -> usize,
-    has_fault: fn(&T) -> bool,
+    has_fault: impl Fn(&T) -> bool,
 ) -> (Vec<&T>, usize) {
     let mut items: Vec<&T> = list.iter().collect();
     if list.iter().map(rows).sum::<usize>() > limit {
@@ -128,14 +128,16 @@ pub(crate) fn nodes(sheet: &mut Sheet, nodes: &[Member]) {
     sheet.table(&rows);
 }
 
-fn instances(sheet: &mut Sheet, instances: &[&Instance], cluster: &Cluster) {
+fn instances(sheet: &mut Sheet, instances: &[&Instance], status: &Status) {
+    let cluster = &status.cluster;
     // Such a member can't tell who serves.
     let is_cut_off = cluster.no_quorum.as_ref().is_some_and(|lost| lost.others_may_serve);
     let mut rows = vec![heading(["INSTANCE", "HOLDER", "STATE", "PRIORITIES", "VIPS"])];
     for instance in instances {
         let holders = instance.holders.as_ref().filter(|all| !all.is_empty());
         let holders = holders.map(|all| all.join(",")).or_else(|| instance.holder.clone());
-        let (tone, mut state) = state_cell(if is_cut_off { "unknown" } else { state(instance) });
+        let (tone, mut state) =
+            state_cell(if is_cut_off { "unknown" } else { state(instance, status) });
         match &instance.pin {
             Some(_) if instance.holder == instance.pin => state += ", pinned",
             Some(pin) => state += &format!(", pinned to {pin}"),
@@ -168,10 +170,12 @@ fn outages(sheet: &mut Sheet, instances: &[&Instance], state: &str) {
 }
 
 /// An instance's state. The holder reports `held` and the other members `assigned`, and both are
-/// shown as `served`.
-fn state(instance: &Instance) -> &str {
+/// shown as `served`, unless the verdict counts the instance as down.
+fn state<'a>(instance: &'a Instance, status: &Status) -> &'a str {
+    let mut down = status.conditions().iter().filter(|found| found.severity == Severity::Down);
     match instance.state.as_str() {
         _ if instance.unserved.is_some() && instance.holder.is_some() => "unserved",
+        "held" | "assigned" if down.any(|found| found.instances.contains(&instance.name)) => "down",
         "held" | "assigned" => "served",
         state => state,
     }
@@ -398,7 +402,20 @@ VIRTUAL SERVER            FWD  WEIGHT  STATE  ACT/INACT  CHECKS (UTC)
             (json!({"state": "unassigned", "unserved": "why"}), "unassigned"),
         ];
         for (instance, shown) in cases {
-            assert_eq!(state(&typed(instance)), shown);
+            assert_eq!(state(&typed(instance), &Status::default()), shown);
+        }
+    }
+
+    #[test]
+    fn an_instance_whose_holder_refuses_clients_is_down() {
+        let condition = json!({
+            "code": "client_check_failed", "severity": "down", "instances": ["web"],
+            "members": ["ds1"], "reason": "", "remedy": "",
+        });
+        let health = json!({"conditions": [condition], "headline": "", "verdict": "down"});
+        let status = typed(json!({"health": health}));
+        for (name, shown) in [("web", "down"), ("mail", "served")] {
+            assert_eq!(state(&typed(json!({"name": name, "state": "held"})), &status), shown);
         }
     }
 

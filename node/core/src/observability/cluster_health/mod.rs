@@ -194,6 +194,14 @@ impl ClusterHealth {
         if is_down(&conditions, Code::ForkLost) {
             conditions
                 .retain(|condition| [Code::ForkLost, Code::NoQuorum].contains(&condition.code));
+            // Of the ways out, only `overrule` needs the quorum.
+            let may_overrule = conditions.iter().any(|found| found.remedy.contains("overrule"));
+            for found in conditions.iter_mut().filter(|found| found.code == Code::NoQuorum) {
+                found.remedy = match may_overrule {
+                    true => format!("only if you want to overrule, {}", found.remedy),
+                    false => "resolve the fork first".to_owned(),
+                };
+            }
         }
         // If the loss closes only some instances, it is still the cause, and has the way out.
         if is_down(&conditions, Code::Fork) {
@@ -289,6 +297,22 @@ mod tests {
         let listed = ClusterHealth::new(found.into_list(), None, 2).conditions;
         let codes = Vec::from_iter(listed.iter().map(|found| found.code));
         assert_eq!(codes, [Code::ForkLost, Code::Fork, Code::BindFailed]);
+    }
+
+    #[test]
+    fn a_side_that_has_lost_is_told_to_restore_its_quorum_only_to_overrule() {
+        for (way_out, expected) in [
+            ("rejoin", "resolve the fork first"),
+            ("rejoin or overrule", "only if you want to overrule, start"),
+        ] {
+            let mut found = Collector::default();
+            for (code, remedy) in [(Code::NoQuorum, "start"), (Code::ForkLost, way_out)] {
+                found.add(Some("ds1"), [], Condition::new(code, "").with_remedy(remedy));
+            }
+            let listed = ClusterHealth::new(found.into_list(), None, 1).conditions;
+            let remedies = BTreeSet::from_iter(listed.iter().map(|found| &*found.remedy));
+            assert_eq!(remedies, [way_out, expected].into());
+        }
     }
 
     #[test]

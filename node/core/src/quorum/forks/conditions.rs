@@ -60,7 +60,7 @@ impl ForkResolver {
             !self.claims.is_empty() && rival.is_separate(&self.listed, &self.forks.foreign)
         };
         let mut sides = self.rivals.values().filter(|rival| !is_separate(rival)).map(Rival::side);
-        let Side { name, revisions, .. } =
+        let Side { name, revisions, successions, .. } =
             sides.find(|side| !self.view.has_quorum && side.has_quorum && !side.has_yielded)?;
         let loss = match *revisions < self.view.revisions() {
             true => ", although it has fewer changes of the configuration",
@@ -69,9 +69,12 @@ impl ForkResolver {
         let reason = format!(
             "{FORKED}, and the side of {name} serves because this side has no quorum{loss}"
         );
+        let steps = match successions.iter().any(|old| old.cluster == self.view.state.cluster) {
+            true => " and wipe the other lost hosts before they start, or, to keep this history,",
+            false => ", or, to keep this history, start its other members, or",
+        };
         Some(Condition::new(Code::ForkLost, reason).with_remedy(format!(
-            "run `leasehold rejoin` here, or, to keep this history, start its other members, or \
-             run {RECOVER_COMMANDS} on one of its directors"
+            "run `leasehold rejoin` here{steps} run {RECOVER_COMMANDS} on one of its directors"
         )))
     }
 

@@ -6,6 +6,7 @@ use leasehold_node_core::lease::leader::PlacementInput;
 use leasehold_node_core::placement::FailoverPreview;
 use leasehold_node_core::quorum::votes::wanted_voters;
 use leasehold_proto::control::OutlookRequest;
+use leasehold_raft::clock::boot_now;
 use leasehold_raft::state::State;
 
 use super::view::View;
@@ -15,6 +16,9 @@ const FETCHED_WITHIN: Duration = Duration::from_millis(300);
 
 /// The same while the renewals show that the leader is alive. TCP may be repeating a lost packet.
 const FETCHED_FROM_LIVE_LEADER_WITHIN: Duration = Duration::from_secs(2);
+
+/// A new leader gives no preview for this long if it lacks a report from a member that seems to run.
+const FIRST_REPORTS_WITHIN: Duration = Duration::from_millis(500);
 
 impl View {
     /// Gets the preview from the leader. `None` if there is no leader, or it is slow or too old.
@@ -56,13 +60,20 @@ impl View {
         tokio::time::timeout(limit, fetch).await.ok()?
     }
 
-    /// Computes the preview. `None` unless this node is the leader and has a quorum.
+    /// Computes the preview. `None` unless this node is the leader, has a quorum, and has heard its members.
     pub(crate) fn compute_failover_preview(&self) -> Option<FailoverPreview> {
-        let leads = self.raft.leadership().borrow().is_leader;
-        if !leads || !self.raft.has_leader() {
+        let leadership = self.raft.leadership().borrow().clone();
+        if !leadership.is_leader || !self.raft.has_leader() {
             return None;
         }
         let (state, reports) = (self.state(), self.governor.reports());
+        let failed = self.liveness.borrow().failed_members();
+        let is_awaited = |node| reports.get(node).is_none() && !failed.contains(&node);
+        if boot_now().since(leadership.since) < FIRST_REPORTS_WITHIN
+            && state.members.keys().copied().any(is_awaited)
+        {
+            return None;
+        }
         let situation = PlacementInput::new(&state, &reports, |_, _| false);
         let (directors, slots) = (situation.directors(), situation.slots());
         let mut preview = FailoverPreview::of(&state, &directors, &slots, self.raft.node());

@@ -229,6 +229,18 @@ fn of_two_recovered_clusters_that_with_changes_wins() {
 }
 
 #[test]
+fn only_after_a_recovery_a_side_without_a_quorum_is_not_told_to_start_its_members() {
+    for (other, advises_start) in [(recovered(&cluster(3), DS3), false), (cluster(3), true)] {
+        let node = *other.members.keys().last().unwrap();
+        let (mut old, mut serving) = (director(cluster(3), DS1, &[]), director(other, node, &[]));
+        old.set_quorum(false);
+        meet(&mut old, &mut serving);
+        let remedy = old.conditions()[0].1.remedy.clone().unwrap();
+        assert_eq!(remedy.contains("start its other members"), advises_start, "{remedy}");
+    }
+}
+
+#[test]
 fn a_side_without_a_quorum_waits_and_then_wins() {
     let (mut booting, mut restored) =
         (director(cluster(3), DS1, &[DS2]), director(cluster(3), DS3, &[]));
