@@ -28,6 +28,9 @@ install)
     useradd --no-log-init --home-dir $home --shell /bin/sh arbiter
     install -d -o arbiter $home $home/.ssh /var/lib/leasehold-arbiter "$directory/records"
     install -D "$root/node/packaging/leasehold-arbiter" /run/bin/leasehold-arbiter
+    # The packaged script, with a second line that notes each call.
+    install -o arbiter -m 644 /dev/null /run/calls
+    sed -i '1a echo "${SSH_ORIGINAL_COMMAND%% *}" >>/run/calls' /run/bin/leasehold-arbiter
     ssh-keygen -q -t ed25519 -N '' -f /run/host-key
     mkdir -m 755 /run/sshd
     ;;
@@ -48,6 +51,7 @@ connect)
     block '[cluster.arbiter]'
     ;;
 admit) block PUBLIC_KEY | sed "s|PUBLIC_KEY|$(cat "$directory/key")|" >>$home/.ssh/authorized_keys ;;
+calls) cat /run/calls ;;
 list) ls "$directory/records" ;;
 wipe) rm -f "$directory"/records/* ;;
 *) exit 2 ;;

@@ -8,6 +8,7 @@ pub mod convergence;
 pub mod crowd;
 pub mod durability;
 pub mod failover;
+pub mod flapping;
 pub mod headline;
 pub mod idle;
 pub mod interfaces;

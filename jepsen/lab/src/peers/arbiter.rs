@@ -11,6 +11,7 @@
 //! | `connect` | director | installs the credentials, and prints the `[cluster.arbiter]` |
 //! | `admit` | arbiter | lets that director in |
 //! | `list` | arbiter | prints a line for each record |
+//! | `calls` | arbiter | prints the verb of each call so far; only for ssh |
 //! | `wipe` | arbiter | deletes the records |
 
 use std::net::Ipv4Addr;
@@ -121,6 +122,11 @@ impl Arbiter {
     /// The names of the records. The server must run.
     pub fn records(&self) -> Result<Vec<String>> {
         Ok(self.run(&self.host, "list")?.lines().map(str::to_owned).collect())
+    }
+
+    /// The verb of each call so far. Only [`Store::Ssh`] notes them.
+    pub fn calls(&self) -> Result<Vec<String>> {
+        Ok(self.run(&self.host, "calls")?.lines().map(str::to_owned).collect())
     }
 
     /// Deletes all records. The server must run.

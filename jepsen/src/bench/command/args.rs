@@ -51,6 +51,14 @@ pub enum Bench {
     },
     /// Measure the faults of a pair with an arbiter, beside keepalived
     Pair(Pair),
+    /// Measure pairs whose preferred director's link flaps and then stays down, beside keepalived
+    Flapping {
+        #[arg(long, default_value_t = 600)]
+        seconds: u64,
+        /// Determines the lengths of the flaps
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+    },
     /// Measure outages with short ttls, a second network, a distant witness and faults of the leader
     Renewals {
         #[arg(long, default_value_t = 10)]

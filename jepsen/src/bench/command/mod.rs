@@ -9,8 +9,9 @@ use std::time::Duration;
 use crate::bench::balancing::{BalancingCluster, Change, LoadResults as Served};
 use crate::bench::writes::{changes, narrow, upgrade};
 use crate::bench::{
-    adverts, checks, convergence, crowd, durability, failover, headline, idle, interfaces,
-    migration, overload, pair, quorum, rates, removal, renewals, rolling, spread, steady, writes,
+    adverts, checks, convergence, crowd, durability, failover, flapping, headline, idle,
+    interfaces, migration, overload, pair, quorum, rates, removal, renewals, rolling, spread,
+    steady, writes,
 };
 use clap::ValueEnum;
 use leasehold_lab::cluster::Fault;
@@ -29,6 +30,7 @@ pub fn run(bench: Bench) -> Result<bool, LabError> {
             print_failover(binary, profile.name(), faults, runs, keepalived)
         }
         Bench::Pair(args) => print_pair(binary, args),
+        Bench::Flapping { seconds, seed } => print_flapping(binary, seed, seconds),
         Bench::Renewals { runs, leader_faults } => {
             println!("{}", renewals::HEAD);
             renewals::run(&binary, runs, leader_faults, |row| println!("{row}"))
@@ -98,6 +100,15 @@ fn print_headline(binary: PathBuf, runs: usize) -> Result<bool, LabError> {
     let (kind, span) = (checks::Kind::Tcp, Duration::from_secs(30));
     let plan = checks::Plan { kind, numbers: vec![10_000], span, one_core: false, held: false };
     Ok(print_checks(binary, plan)? && is_exclusive)
+}
+
+fn print_flapping(binary: PathBuf, seed: u64, seconds: u64) -> Result<bool, LabError> {
+    let rows = flapping::run(binary, seed, Duration::from_secs(seconds))?;
+    println!("{}", flapping::Row::HEAD);
+    for row in &rows {
+        println!("{row}");
+    }
+    Ok(rows.iter().all(flapping::Row::is_good))
 }
 
 fn print_pair(binary: PathBuf, args: Pair) -> Result<bool, LabError> {
