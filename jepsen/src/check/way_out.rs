@@ -1,5 +1,6 @@
 //! Checks that every outage has a way out: the VIPs return in time, by themselves or by the commands
-//! that `status` prints, and those commands lose no acknowledged change.
+//! that `status` prints, and those commands lose no acknowledged change. The same waits judge a promised
+//! margin, and a cluster without a fault must promise one.
 
 use std::time::Duration;
 
@@ -33,12 +34,17 @@ fn length_ns(way_out: &WayOut) -> Option<Nanos> {
 }
 
 fn faults(way_out: &WayOut) -> impl Iterator<Item = String> {
-    let WayOut { after, within_ns, down, remedies, acknowledged, saved, .. } = way_out;
+    let WayOut { after, within_ns, down, remedies, acknowledged, saved, denied_margin, .. } =
+        way_out;
     let failed = remedies.iter().filter_map(move |Remedy { node, command, error }| {
         Some(format!("after {after}, `{command}` on {node}: {}", error.as_ref()?))
     });
     let late = length_ns(way_out).is_none_or(|length_ns| length_ns > *within_ns).then(|| {
-        format!("{down:?} did not return within {} s after {after}", within_ns / 1_000_000_000)
+        let seconds = within_ns / 1_000_000_000;
+        match denied_margin {
+            Some(headline) => format!("after {after}, no margin is promised: {headline}"),
+            None => format!("{down:?} did not return within {seconds} s after {after}"),
+        }
     });
     let lost = acknowledged.filter(|value| !saved.contains(value)).map(|value| {
         format!("after {after}, the acknowledged document {value} is in no saved file")
@@ -77,6 +83,7 @@ mod tests {
         for (way_out, text) in [
             (WayOut { served_ns: Some(131), ..good() }, "did not return"),
             (WayOut { served_ns: None, ..good() }, "did not return"),
+            (WayOut { served_ns: None, denied_margin: Some("OK".into()), ..good() }, "no margin"),
             (WayOut { remedies: vec![refused], ..good() }, "in use"),
             (WayOut { saved: vec![6], ..good() }, "document 7 is in no saved file"),
         ] {

@@ -23,6 +23,9 @@ pub struct WayOut {
     pub acknowledged: Option<u64>,
     /// The numbers of the documents that the remedies saved.
     pub saved: Vec<u64>,
+    /// If the wait was for the margin of a cluster without a fault, and in vain: the last headline.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub denied_margin: Option<String>,
 }
 
 /// A command that a member's `status` printed, and that was run there.

@@ -47,6 +47,11 @@ pub(super) fn reboot(random: &mut Random, site: &ClusterShape) -> Box<dyn Inject
     Box::new(PowerCut { unsynced, machine: true, target: Target::draw(random, site), member: None })
 }
 
+pub(super) fn power_loss(member: usize) -> Box<dyn Injector> {
+    let target = Target::Member(member);
+    Box::new(PowerCut { unsynced: Unsynced::Lost, machine: true, target, member: None })
+}
+
 fn faulty_disk(fault: DiskFault, random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
     Box::new(FaultyDisk { fault, target: Target::draw(random, site), member: None, failed: 0 })
 }
@@ -189,7 +194,7 @@ impl Injector for PowerCut {
     }
 }
 
-fn disk(world: &World, member: usize, layer: bool) -> Result<&Disk, Skipped> {
+pub(super) fn disk(world: &World, member: usize, layer: bool) -> Result<&Disk, Skipped> {
     let disk = world.cluster.nodes()[member].disk();
     let disk =
         disk.ok_or_else(|| Skipped::because("data directories have no disk of their own"))?;

@@ -87,7 +87,10 @@ impl Kind {
             | Kind::Copy
             | Kind::Drill
             | Kind::CheckEverywhere
-            | Kind::CheckClosedStandby => (ttl, ttl * 2),
+            | Kind::CheckClosedStandby
+            | Kind::MarginDeadService
+            | Kind::MarginClosedPort
+            | Kind::MarginFailsTwice => (ttl, ttl * 2),
             Kind::Pause => (seconds(2), seconds(4)),
             Kind::RollingRestart => (seconds(8), seconds(15)),
             Kind::ClockJump => (ttl / 2, ttl * 3),

@@ -8,6 +8,7 @@ mod active;
 mod acts;
 mod address_moved;
 mod arbiter;
+mod checked_service;
 mod client_checks;
 mod disk;
 mod edits;
@@ -16,6 +17,7 @@ mod kernel;
 mod late_answers;
 mod length;
 mod machine;
+mod margin;
 mod membership;
 mod network;
 mod operator;
@@ -36,6 +38,7 @@ use leasehold_random::Random;
 
 use crate::history::{Effect, Outcome};
 
+use self::margin::FirstFault;
 use self::process::Part;
 pub use active::{Active, FaultRecord};
 pub use firewall::firewall_outage_max;
@@ -116,6 +119,9 @@ pub enum Kind {
     Drill,
     CheckEverywhere,
     CheckClosedStandby,
+    MarginDeadService,
+    MarginClosedPort,
+    MarginFailsTwice,
     ArbiterSlow,
     ArbiterLate,
     ArbiterAway,
@@ -136,6 +142,10 @@ impl Kind {
     pub const OF_AN_ARMED_PAIR: [Kind; 4] =
         [Kind::ArmedReboot, Kind::ArmedKill, Kind::ArmedFreeze, Kind::ArmedArbiter];
 
+    /// The faults that test a promised margin.
+    pub const OF_THE_MARGIN: [Kind; 3] =
+        [Kind::MarginDeadService, Kind::MarginClosedPort, Kind::MarginFailsTwice];
+
     const OF_AN_ARBITER: [Kind; 4] =
         [Kind::ArbiterSlow, Kind::ArbiterLate, Kind::ArbiterAway, Kind::ArbiterWiped];
 
@@ -153,6 +163,7 @@ impl Kind {
         } else {
             left_out.extend([Kind::OF_AN_ARMED_PAIR, Kind::OF_AN_ARBITER].concat());
             left_out.push(Kind::ArmedApart);
+            left_out.extend(Kind::OF_THE_MARGIN.into_iter().filter(|_| members == 2));
         }
         Kind::all().iter().copied().filter(|kind| !left_out.contains(kind)).collect()
     }
@@ -208,6 +219,9 @@ impl Kind {
             | Kind::Drill
             | Kind::CheckEverywhere
             | Kind::CheckClosedStandby
+            | Kind::MarginDeadService
+            | Kind::MarginClosedPort
+            | Kind::MarginFailsTwice
             | Kind::ArmedReboot
             | Kind::ArmedKill
             | Kind::ArmedFreeze
@@ -320,6 +334,9 @@ impl Kind {
             Kind::Drill => acts::drill(random, site),
             Kind::CheckEverywhere => client_checks::everywhere(random, site),
             Kind::CheckClosedStandby => client_checks::closed_standby(random, site),
+            Kind::MarginDeadService => margin::after(FirstFault::DeadService, random, site),
+            Kind::MarginClosedPort => margin::after(FirstFault::ClosedPort, random, site),
+            Kind::MarginFailsTwice => margin::after(FirstFault::PowerLoss, random, site),
             Kind::Move => operator::r#move(random, site),
             Kind::Drain => operator::drain(random, site),
             Kind::Churn => operator::churn(random, site),

@@ -24,7 +24,7 @@ const ANSWER_WITHIN: Duration = Duration::from_millis(1500);
 const GUARD_WITHIN: Duration = Duration::from_secs(3);
 
 /// It allows for the longest pause between two armings, and for the test of the arbiter.
-const ARMED_WITHIN: Duration = Duration::from_secs(120);
+pub(super) const ARMED_WITHIN: Duration = Duration::from_secs(120);
 
 /// The member that a fault is aimed at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

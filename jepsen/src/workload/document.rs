@@ -97,16 +97,26 @@ impl Document {
             | Value::Datetime(_)
             | Value::Array(_) => None,
         });
+        let in_file = || self.0.get("file")?.get(REGISTER)?.get("file")?.as_str();
+        let address = address.or_else(|| in_file()?.strip_prefix('/')?.parse().ok());
         let value = address.map_or(0, |address| u32::from(address).wrapping_sub(BASE));
         let servers = self.0.get("virtual_server").and_then(Value::as_array).into_iter().flatten();
         let mut echoes = servers.filter_map(|server| server.get(ECHO)?.as_str());
         u64::from(if echoes.all(|echo| echo.parse() == Ok(value)) { value } else { u32::MAX })
     }
 
-    /// Replaces the document's number.
+    /// Replaces the document's number. Its instance is never served, so the cluster promises no
+    /// margin. Beside [`CHECKED`], an unused file therefore has the number, unless ballast needs the instance.
     #[must_use]
     pub fn with_value(mut self, value: u64) -> Document {
         let number = BASE.wrapping_add(u32::try_from(value & 0x00ff_ffff).unwrap_or(0));
+        self.0.remove("file");
+        if self.instance(CHECKED).is_some() && !self.has_ballast() {
+            let path = format!("/{}", Ipv4Addr::from(number));
+            self.0.extend(toml::toml! { file = { register = { file = path } } });
+            self.instances_mut().remove(REGISTER);
+            return self;
+        }
         let mut register = Table::new();
         register.insert("virtual_router_id".to_owned(), Value::Integer(250));
         register.insert("interface".to_owned(), Value::String("none".to_owned()));
@@ -118,6 +128,12 @@ impl Document {
             *echo = Value::String((number - BASE).to_string());
         }
         self
+    }
+
+    #[must_use]
+    pub fn has_ballast(&self) -> bool {
+        let servers = self.0.get("virtual_server").and_then(Value::as_array);
+        servers.into_iter().flatten().any(|server| server.get(ECHO).is_some())
     }
 
     /// Applies `change` to the document.

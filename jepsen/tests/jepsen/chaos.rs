@@ -64,6 +64,12 @@ fn a_vip_returns_from_a_standby_that_fails_its_client_check() {
 }
 
 #[test]
+fn a_promised_margin_holds_after_a_dead_service_and_when_a_host_fails_twice() {
+    let kinds = [Kind::MarginDeadService, Kind::MarginFailsTwice];
+    assert_eq!(installed(&assert_passes(&with_witness(&kinds)), &kinds), kinds.len());
+}
+
+#[test]
 fn reloads_pauses_and_rollbacks_lose_nothing_when_the_leader_dies() {
     let kinds = [Kind::Reload, Kind::Confirmed, Kind::Unconfirmed, Kind::Pause];
     // With this seed, both changes lose their leader, and no two acts overlap.
