@@ -8,7 +8,7 @@ mod views;
 use leasehold_lab::cluster::{Cluster, Plan};
 use leasehold_lab::disk::Make;
 use leasehold_lab::site::{NatSite, plan};
-use leasehold_lab::{Host, Result, Traffic};
+use leasehold_lab::{End, Host, Result, Traffic};
 
 use views::assert_shown;
 
@@ -70,6 +70,18 @@ fn members_are_drained_lost_and_too_few() -> Result<()> {
     cluster.stop(0)?;
     let unknown = views::run(&cluster, 0, "health")?;
     assert!(unknown.starts_with("UNKNOWN: ") && unknown.ends_with("\n3\n"), "{unknown}");
+    Ok(())
+}
+
+#[test]
+fn a_holder_that_is_cut_off_says_down_as_soon_as_its_lease_has_lapsed() -> Result<()> {
+    let NatSite { cluster, real: _real, back: _back } = healthy()?;
+    cluster.lan.link_down(&cluster.nodes()[0].host, End::Bridge)?;
+    cluster.wait_for("the lease to lapse", |this| {
+        (this.status(0)?["instances"][0]["state"] != "held").then_some(())
+    })?;
+    let health = cluster.status(0).expect("the daemon runs")["health"].take();
+    assert_eq!(health["verdict"], "down", "{health}");
     Ok(())
 }
 

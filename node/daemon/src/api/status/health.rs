@@ -124,6 +124,16 @@ impl View {
             let why = format!("the leader can't reach this node at {at}, so it gets no VIP");
             return Some(Condition::new(Code::NotReached, why));
         }
+        // `no_quorum` follows only after an election would have ended.
+        let has_lapsed = !presence.liveness.has_quorum
+            && presence.state.renews_with_voters()
+            && presence.state.has_start(self.node, self.incarnation)
+            && !presence.state.held_by(self.node).is_empty();
+        if has_lapsed && !has_findings {
+            let why = "its renewals reach no majority, so it has stopped serving its VIPs";
+            let lapsed = Condition::new(Code::LeaderSilent, why).with_severity(Severity::Down);
+            return Some(lapsed.with_remedy("check its network, and ask another member"));
+        }
         let why = "the other members' conditions are unknown: the leader is being elected, is slow \
                    or runs an older version";
         (!has_findings).then(|| Condition::new(Code::LeaderSilent, why))
