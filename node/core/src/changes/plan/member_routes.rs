@@ -47,8 +47,6 @@ pub struct MemberRoutes<'a> {
     pub routes: Vec<KernelRoute>,
     /// Each with the shortest prefix that it accepts.
     pub rules: Vec<(KernelRule, u32)>,
-    /// Whether the other members could commit a rollback without this director.
-    pub can_be_outvoted: bool,
 }
 
 /// A new way to a member's address.
@@ -114,13 +112,7 @@ impl MemberRoutes<'_> {
             (Some(via), _) if self.host.silent.contains(&via) => {
                 (true, format!("to {via}, which does not answer"))
             }
-            (Some(via), _) => {
-                // The link's own router usually sends the packets back onto that link.
-                let is_worth_trying = self.can_be_outvoted
-                    && self.host.routers.contains(&via)
-                    && own.to.is_some_and(|network| network.contains(via));
-                (is_neighbour && !is_worth_trying, format!("to the gateway {via}"))
-            }
+            (Some(via), _) => (is_neighbour, format!("to the gateway {via}")),
             (None, Some(dev)) => {
                 (is_neighbour || self.host.links.contains_key(dev), format!("out of {dev}"))
             }
@@ -212,15 +204,14 @@ mod tests {
             "'to 127.0.0.0/8 table 9 priority 1', 'to 0.0.0.0/0 table 254 priority 32766'",
         );
         let Routing { routes, rules } = Routing::of(&own.instances["web"], "ds1");
-        let [silent, routers] = [9, 1].map(|last| [[192, 0, 2, last].into()].into());
-        let host = &HostNetwork { silent, routers, ..HostNetwork::default() };
+        let host =
+            &HostNetwork { silent: [[192, 0, 2, 9].into()].into(), ..HostNetwork::default() };
         let sources = vec![[192, 0, 2, 11].into(), [203, 0, 113, 11].into()];
         let rules = rules.into_iter().map(|rule| (rule, 0)).collect();
         let addresses = Vec::from_iter(addresses.iter().map(|text| text.parse().unwrap()));
         let (change, mut found) =
             (RoutingChange::of(before, after, "ds1").unwrap(), Findings::default());
-        MemberRoutes { host, sources, routes, rules, can_be_outvoted: true }
-            .check(&change, "ds2", &addresses, &mut found);
+        MemberRoutes { host, sources, routes, rules }.check(&change, "ds2", &addresses, &mut found);
         match (found.lost_members.len(), found.warnings.len()) {
             (0, 0) => "passes",
             (0, _) => "warns",
@@ -236,8 +227,6 @@ mod tests {
             ("'blackhole 192.0.2.8/29'", "", NEAR, "refused"),
             ("'192.0.2.0/24 dev eth1'", "", NEAR, "refused"),
             ("'default via 192.0.2.9'", "", FAR, "refused"),
-            ("'default via 192.0.2.2 table 7'", FROM_LAN, NEAR, "refused"),
-            ("'default via 192.0.2.1 table 7'", FROM_LAN, NEAR, "warns"),
             (UPLINK, FROM_LAN, FAR, "warns"),
             (UPLINK, "'from 192.0.2.100 table 7'", NEAR, "passes"),
             (UPLINK, "'fwmark 1 table 7', 'iif eth0 table 7'", NEAR, "passes"),

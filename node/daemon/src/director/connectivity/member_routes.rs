@@ -10,11 +10,12 @@ use leasehold_dataplane::host_routing::{routes_to, rules_for};
 use leasehold_dataplane::links::Link;
 use leasehold_model::{Config, NodeId};
 use leasehold_node_core::changes::plan::{Findings, HostNetwork, MemberRoutes, RoutingChange};
-use leasehold_raft::state::{FAULT_TOLERANT, State};
+use leasehold_raft::state::State;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
-const RESOLVED_WITHIN: Duration = Duration::from_secs(2);
+/// The resolver waits 5 s for a dead name server before it asks the next.
+const RESOLVED_WITHIN: Duration = Duration::from_secs(6);
 
 pub(super) async fn probe(
     state: &State,
@@ -39,9 +40,6 @@ pub(super) async fn probe(
         sources: if listening.is_empty() { own } else { listening },
         routes: routes_to(addresses.handle(), links, &targets).await?,
         rules: rules_for(addresses.handle(), &targets).await?,
-        can_be_outvoted: state.voters.iter().all(|voters| {
-            voters.iter().filter(|voter| !voter.is_spare()).count() >= FAULT_TOLERANT
-        }),
     };
     for (member, mut at) in state.members.values().zip(resolved) {
         if member.name == host.director {
