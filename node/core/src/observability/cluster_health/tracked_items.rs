@@ -42,15 +42,17 @@ pub(crate) fn new_common_results(
     new
 }
 
-/// Whether another check that should pass has the opposite result on every director. Two replicas
-/// both pass the replica's check, during a switchover or beside a third director.
+/// Whether another role's check has the opposite result on every director. Two replicas both pass the
+/// replica's check, during a switchover or beside a third director.
 fn may_be_shared_role(config: &Config, directors: &[Director<'_>], key: &str) -> bool {
     let reporting = || directors.iter().filter(|director| passes_on(director, key).is_some());
     let is_opposite = |director: &Director<'_>, other: &str| {
         let item = TrackedItem::find(config, other).filter(|item| item.kind != ItemKind::File)?;
         let result = director.report?.items.get(other).filter(|result| !result.is_dead)?;
-        let mut entries = all_tracking(config, director).filter_map(|own| item.entry_in(&own));
-        Some(passes_on(director, key)? != result.passes && entries.any(|entry| !entry.reverse))
+        // A check that fails everywhere may do so for good, unless that takes an instance down.
+        let is_role = reporting().any(|any| passes_on(any, other) == Some(true))
+            || weights(config, director, item).any(|weight| weight == (0, false));
+        Some(is_role && passes_on(director, key)? != result.passes)
     };
     let first = reporting().next().and_then(|director| director.report);
     let mut others = first.into_iter().flat_map(|report| report.items.keys());
@@ -60,6 +62,16 @@ fn may_be_shared_role(config: &Config, directors: &[Director<'_>], key: &str) ->
 fn all_tracking(config: &Config, director: &Director<'_>) -> impl Iterator<Item = Tracking> {
     let of_instances = config.instances.values().map(|own| own.tracking_at(director.name));
     of_instances.chain(config.sync_groups.values().map(|own| own.tracking_at(director.name)))
+}
+
+/// For each instance or group that tracks `item`: the weight, and whether it is reversed.
+fn weights(
+    config: &Config,
+    director: &Director<'_>,
+    item: TrackedItem<'_>,
+) -> impl Iterator<Item = (i64, bool)> {
+    all_tracking(config, director)
+        .filter_map(move |own| Some(weight(item.entry_in(&own)?, item.defined_weight(config)?, 0)))
 }
 
 /// What the failure of a director's tracked items means.
@@ -97,8 +109,12 @@ impl GroupItems<'_> {
         }));
         // Without a weight, the director would never get to run the script that starts the service.
         let may_start = is_weighted && self.has_takeover_script(director);
+        let is_other_instances_role = |reading: &&Reading<'_>| {
+            reading.result.passes && self.is_tracked_both_ways(director, reading.item)
+        };
         let is_broken = |reading: &&Reading<'_>| {
-            self.has_lost_common_result(reading) || (reading.result.is_dead && !may_start)
+            (self.has_lost_common_result(reading) && !is_other_instances_role(reading))
+                || (reading.result.is_dead && !may_start)
         };
         if failure.subject == LINK || failed.iter().any(is_broken) {
             return Meaning::Fault;
@@ -116,8 +132,10 @@ impl GroupItems<'_> {
         // An earlier release reports some failures without their results.
         let is_known = !failed.is_empty() || self.state.common_format() < ITEM_RESULTS;
         let may_be_holders_check = failure.code == Code::ScriptFailed || (is_weighted && is_known);
-        let is_role =
-            has_opposites || (may_be_holders_check && self.spares_only_the_holder(failure.code));
+        let has_other_role = !failed.is_empty() && failed.iter().all(is_other_instances_role);
+        let is_role = has_opposites
+            || has_other_role
+            || (may_be_holders_check && self.spares_only_the_holder(failure.code));
         if is_role && self.slot.holder != Some(director.node) {
             Meaning::LacksRole
         } else {
@@ -164,11 +182,9 @@ impl GroupItems<'_> {
 
     /// Whether one instance wants the item to pass, and another wants it to fail.
     fn is_tracked_both_ways(&self, director: &Director<'_>, item: TrackedItem<'_>) -> bool {
-        let entries =
-            || all_tracking(&self.state.config, director).filter_map(|own| item.entry_in(&own));
-        item.kind != ItemKind::File
-            && entries().any(|entry| entry.reverse)
-            && entries().any(|entry| !entry.reverse)
+        let is_tracked =
+            |reverse| weights(&self.state.config, director, item).any(|weight| weight.1 == reverse);
+        item.kind != ItemKind::File && is_tracked(true) && is_tracked(false)
     }
 
     fn readings<'b>(&self, director: &Director<'b>) -> Vec<Reading<'b>> {

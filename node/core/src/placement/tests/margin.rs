@@ -130,6 +130,24 @@ fn a_replicas_check_stays_a_role_after_a_switchover_but_a_service_becomes_none()
 }
 
 #[test]
+fn a_check_that_always_fails_hides_no_dead_service() {
+    let other = "[instance.mail]\nvirtual_router_id = 2\ninterface = 'eth0'\n\
+                 virtual_ipaddress = ['10.0.0.2/24']\ntrack_script.b = -10";
+    for more in [other, "track_script.b = { weight = -10, reverse = true }"] {
+        let mut world = site(&format!("track_script.a = -60\n{more}"));
+        headline(&mut world, "script", &["a", "a"]);
+        assert_eq!(headline(&mut world, "script", &["a", ""]), DEGRADED, "{more}");
+    }
+}
+
+#[test]
+fn a_reader_that_reverses_the_writers_check_is_well_after_a_switchover() {
+    let mut world = site(&format!("track_script.b = {{ weight = 0, reverse = true }}\n{WRITER}"));
+    headline(&mut world, "script", &["", ""]);
+    assert_eq!(headline(&mut world, "script", &["", "b"]), NO_MARGIN);
+}
+
+#[test]
 fn a_sound_director_does_not_count_behind_a_broken_successor() {
     for (ds2_priority, survives) in [(100, 1), (120, 0)] {
         let mut world = site(&format!(
