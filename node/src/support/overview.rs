@@ -422,8 +422,8 @@ VIRTUAL SERVER            FWD  WEIGHT  STATE  ACT/INACT  CHECKS (UTC)
     #[test]
     fn two_hundred_instances_fit_a_screen_with_the_unserved_first() {
         let instance = |nth: usize| {
-            let unserved = (nth == 150).then_some("why");
-            json!({"name": format!("VI_{nth}"), "state": "assigned", "unserved": unserved})
+            let (name, unserved) = (format!("VI_{nth}"), (nth == 150).then_some("why"));
+            json!({"name": name, "holder": "ds1", "state": "assigned", "unserved": unserved})
         };
         let nodes = [json!({}), json!({}), json!({})];
         let document =
