@@ -157,9 +157,12 @@ impl Simulation {
         let network = Network::new(stream(1), world.clone());
         let ledger = Arc::default();
         // Every fourth cluster begins on an old version, and is upgraded as its daemons restart. A
-        // host's first run only joins.
-        let can_be_old =
-            !tests_members && !settings.tests_cloud && !settings.is_dynamic && !shape.is_pair();
+        // host's first run only joins. That version has no client checks.
+        let can_be_old = !tests_members
+            && !settings.tests_placement
+            && !settings.tests_cloud
+            && !settings.is_dynamic
+            && !shape.is_pair();
         let old_runs = match plant {
             Some(Plant::NoWaitAfterElection) => u64::MAX,
             Some(_) | None => 2 * u64::from(seed.is_multiple_of(4) && can_be_old),
