@@ -22,7 +22,6 @@ impl Simulation {
         if self.settings.shape.is_pair() && !self.settings.shape.has_arbiter {
             return self.fail_if_promised(self.holder_of(1), "no fault");
         }
-        self.try_unproven_directors()?;
         self.require_promise()?;
         let director = self.random.below(self.settings.shape.directors);
         let fault = match self.random.below(5) {
@@ -44,7 +43,10 @@ impl Simulation {
         }
         let any = self.random.below(self.hosts.len());
         let victim = self.random.pick(&[self.holder_of(1), self.holder_of(2), any]);
-        self.fail_if_promised(victim, &format!("{fault:?}"))
+        self.fail_if_promised(victim, &format!("{fault:?}"))?;
+        self.heal_and_judge(None)?;
+        self.require_promise()?;
+        self.require_service_without(victim, &format!("the repair of {fault:?}"))
     }
 
     fn fail_twice(&mut self) -> Checked {
@@ -80,6 +82,7 @@ impl Simulation {
     }
 
     fn require_promise(&mut self) -> Checked {
+        self.try_unproven_directors()?;
         if self.wait_for_promise(2 * self.heal_limit())? {
             return Ok(());
         }
