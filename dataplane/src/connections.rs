@@ -1,4 +1,4 @@
-//! Lists and resets this machine's own connections, over sock_diag(7). Both calls block.
+//! Lists and resets this machine's own connections, over sock_diag(7). All calls block.
 //!
 //! Connections that are forwarded or balanced have no socket here, and are not affected.
 
@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 
+use leasehold_model::Protocol;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR};
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
 use netlink_sys::{Socket, SocketAddr};
@@ -21,6 +22,10 @@ const UDP: u8 = libc::IPPROTO_UDP as u8;
 /// The states in which a program can wait for its peer: ESTABLISHED, SYN_SENT, FIN_WAIT1, FIN_WAIT2
 /// and CLOSE_WAIT. A UDP socket is ESTABLISHED only if it is connected.
 const CONNECTED: u32 = 1 << 1 | 1 << 2 | 1 << 4 | 1 << 5 | 1 << 8;
+
+/// The states LISTEN, and CLOSE, which is that of a UDP socket without a peer.
+const LISTENING: u32 = 1 << 10;
+const UNCONNECTED: u32 = 1 << 7;
 
 /// The sizes of `nlmsghdr` and `inet_diag_sockid`.
 const HEADER_LENGTH: usize = 16;
@@ -46,12 +51,35 @@ struct Selector {
 /// # Errors
 /// If the kernel cannot list TCP sockets.
 pub fn list(addresses: &BTreeSet<IpAddr>) -> io::Result<Vec<Connection>> {
+    dump(CONNECTED, CONNECTED, |found| addresses.contains(&found.local))
+}
+
+/// The protocols and local addresses on which programs wait for clients.
+///
+/// # Errors
+/// If the kernel cannot list TCP sockets.
+pub fn listeners() -> io::Result<Vec<(Protocol, std::net::SocketAddr)>> {
+    let all = dump(LISTENING, UNCONNECTED, |_| true)?.into_iter().map(|found| {
+        let Selector { protocol, id, .. } = found.selector;
+        let protocol = if protocol == TCP { Protocol::Tcp } else { Protocol::Udp };
+        (protocol, (found.local, u16::from_be_bytes([id[0], id[1]])).into())
+    });
+    Ok(all.collect())
+}
+
+fn dump(
+    tcp_states: u32,
+    udp_states: u32,
+    is_wanted: impl Fn(&Connection) -> bool,
+) -> io::Result<Vec<Connection>> {
     let (socket, mut found) = (open()?, Vec::new());
     // An IPv6 socket can have an IPv4 address too.
     for (family, protocol) in [(INET, TCP), (INET6, TCP), (INET, UDP), (INET6, UDP)] {
         let all = Selector { family, protocol, id: [0; ID_LENGTH] };
-        let listed = exchange(&socket, &all.request(SOCK_DIAG_BY_FAMILY, NLM_F_DUMP), |message| {
-            found.extend(parse(message, protocol).filter(|found| addresses.contains(&found.local)));
+        let states = if protocol == TCP { tcp_states } else { udp_states };
+        let request = all.request(SOCK_DIAG_BY_FAMILY, NLM_F_DUMP, states);
+        let listed = exchange(&socket, &request, |message| {
+            found.extend(parse(message, protocol).filter(&is_wanted));
         });
         match listed {
             // The kernel lacks `udp_diag`.
@@ -69,7 +97,8 @@ pub fn list(addresses: &BTreeSet<IpAddr>) -> io::Result<Vec<Connection>> {
 pub fn reset(connections: &[Connection]) -> io::Result<()> {
     let socket = open()?;
     for connection in connections {
-        match exchange(&socket, &connection.selector.request(SOCK_DESTROY, NLM_F_ACK), |_| {}) {
+        let request = connection.selector.request(SOCK_DESTROY, NLM_F_ACK, CONNECTED);
+        match exchange(&socket, &request, |_| {}) {
             // The connection has ended since it was listed.
             Err(error) if matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ESTALE)) => {}
             outcome => outcome?,
@@ -80,9 +109,9 @@ pub fn reset(connections: &[Connection]) -> io::Result<()> {
 
 impl Selector {
     /// A netlink message with an `inet_diag_req_v2`.
-    fn request(&self, kind: u16, flags: u16) -> Vec<u8> {
+    fn request(&self, kind: u16, flags: u16, states: u32) -> Vec<u8> {
         let payload =
-            [&[self.family, self.protocol, 0, 0][..], &CONNECTED.to_ne_bytes(), &self.id].concat();
+            [&[self.family, self.protocol, 0, 0][..], &states.to_ne_bytes(), &self.id].concat();
         let length = (HEADER_LENGTH + payload.len()) as u32;
         let flags = NLM_F_REQUEST | flags;
         [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), &flags.to_ne_bytes(), &[0; 8], &payload]

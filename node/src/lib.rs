@@ -9,6 +9,7 @@ mod support;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches};
+use leasehold_daemon::member::refused_file::RefusedFile;
 use leasehold_daemon::support::{out, panics, signals, sys};
 
 use args::{Arguments, Command, examples, guesses, help};
@@ -17,7 +18,17 @@ pub fn main() -> ExitCode {
     panics::install_hook();
     sys::use_built_in_name_services();
     let arguments = signals::with_requests_blocked(prepare);
-    arguments.and_then(commands::dispatch).unwrap_or_else(|error| out::fail(&error))
+    arguments.and_then(run).unwrap_or_else(|error| out::fail(&error))
+}
+
+fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
+    // A daemon's pipe ends in a container's log.
+    let may_quote = match matches!(arguments.command, Command::Run(_)) {
+        true => out::is_note_on_terminal(),
+        false => out::is_note_for_caller(),
+    };
+    let result = commands::dispatch(arguments);
+    if may_quote { result.map_err(RefusedFile::reveal) } else { result }
 }
 
 /// Parses the command line, and sets what signals do to that command.

@@ -53,6 +53,9 @@ pub struct Args {
     /// Test addresses in a cloud, whose provider has late, lost, stale and refused calls.
     #[arg(long, conflicts_with_all = ["placement", "members", "quorum"])]
     cloud: bool,
+    /// Test alerts: add lasting outages, and a receiver that is slow or out of a host's reach.
+    #[arg(long, conflicts_with_all = ["placement", "members", "cloud"])]
+    alerts: bool,
     /// Repeat this act of the operator, instead of drawing from all.
     #[arg(long, requires = "members", requires_if("third-member", "arbiter"))]
     act: Option<Act>,
@@ -83,12 +86,14 @@ impl Args {
     }
 }
 
-/// The events that a run with `--members` or `--arbiter` counts in its summary.
-const SHOWN: [&str; 26] = [
+/// The events that a run with `--members`, `--arbiter` or `--alerts` counts in its summary.
+const SHOWN: [&str; 29] = [
+    "alert",
     "armed",
     "checks_failed",
     "copied",
     "drilled",
+    "end_told",
     "forked",
     "joined",
     "late_write",
@@ -98,6 +103,7 @@ const SHOWN: [&str; 26] = [
     "majority_without_vote",
     "margin_denied",
     "margin_held",
+    "outage_told",
     "overruled",
     "recovered",
     "rejoined",
@@ -135,6 +141,7 @@ pub fn main(args: &Args) -> ExitCode {
         tests_placement: args.placement,
         tests_members: args.members,
         tests_cloud: args.cloud,
+        tests_alerts: args.alerts,
         act: args.act,
     };
     let begun = Instant::now();
@@ -176,7 +183,7 @@ fn report(args: &Args, outcome: &Outcome, wall: f64) {
         outcome.longest_heal as f64 / 1e9,
         outcome.hash,
     ));
-    if args.members || args.cloud || args.arbiter {
+    if args.members || args.cloud || args.arbiter || args.alerts {
         let is_shown = |what: &str| SHOWN.contains(&what) || what.starts_with("cloud_");
         let tally = outcome.tally().into_iter().filter(|(what, _)| is_shown(what));
         let counts: Vec<_> = tally.map(|(what, times)| format!("{what}: {times}")).collect();
@@ -207,6 +214,7 @@ fn many(args: &Args) -> ExitCode {
         command.arg("--keep").arg(&args.keep);
         command.args(args.placement.then_some("--placement"));
         command.args(args.cloud.then_some("--cloud"));
+        command.args(args.alerts.then_some("--alerts"));
         command.args(args.arbiter.then_some("--arbiter"));
         command.args(args.trace.then_some("--trace"));
         command.args(args.witness.then_some("--witness"));

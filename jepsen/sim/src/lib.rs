@@ -13,6 +13,7 @@ mod nemesis;
 mod network;
 mod panics;
 mod plant;
+mod receiver;
 mod shape;
 mod simulation;
 mod sys;

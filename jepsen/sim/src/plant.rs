@@ -45,4 +45,8 @@ pub enum Plant {
     ForkStatementsLost,
     /// With --arbiter: every claim wins, even that of a record which has a winner.
     TwoWinners,
+    /// With --alerts: a member does not notice that it has lost its quorum.
+    QuorumLossUnseen,
+    /// With --alerts: a receiver that takes over a second to reply counts as not reached.
+    SlowReplyIsFailure,
 }

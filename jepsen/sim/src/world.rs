@@ -13,6 +13,7 @@ use crate::arbiter::Store;
 use crate::clock::Clock;
 use crate::cloud::Provider;
 use crate::plant::Plant;
+use crate::receiver::Receiver;
 use crate::trace::Trace;
 
 /// A healthy kernel binds addresses instantly. A delay would hide overlaps shorter than the delay.
@@ -100,6 +101,7 @@ pub(crate) struct World {
     pub(crate) tests_placement: bool,
     pub(crate) cloud: Option<Provider>,
     pub(crate) arbiter: Option<Store>,
+    pub(crate) receiver: Option<Receiver>,
     /// For each group: the latest epoch under which a host opened its fence, and that host.
     pub(crate) opened: BTreeMap<GroupId, (Epoch, usize)>,
     /// Every group that is or was a director's share of a shared instance.
@@ -126,6 +128,7 @@ impl Shared {
             tests_placement: false,
             cloud: None,
             arbiter: None,
+            receiver: None,
             opened: BTreeMap::new(),
             shares: BTreeSet::new(),
             forks: None,

@@ -258,3 +258,21 @@ fn a_promised_margin_holds() {
         assert!(run.status.success() && has_both, "{}", text(&run));
     }
 }
+
+#[test]
+fn each_lasting_outage_and_its_end_are_told_in_a_few_alerts() {
+    let run = simulate_normal(1, 3, &["--alerts", "--hours=0.1"]);
+    assert!(run.status.success() && count(&run, "outage_told") >= 3, "{}", text(&run));
+}
+
+#[test]
+fn a_missing_alert_and_a_flood_are_found() {
+    for (plant, finding) in
+        [("quorum-loss-unseen", "nobody was told"), ("slow-reply-is-failure", "alert")]
+    {
+        let run = simulate(&["--alerts", "--seed=1", "--hours=2", "--plant", plant]);
+        let is_found =
+            text(&run).lines().any(|line| line.starts_with("FAILED") && line.contains(finding));
+        assert!(!run.status.success() && is_found, "{}", text(&run));
+    }
+}

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use leasehold_daemon::member::cluster_file::{ClusterFile, read_text};
+use leasehold_daemon::member::refused_file::RefusedFile;
 use leasehold_daemon::support::out;
 use leasehold_node_config::cluster_file::{self, ClusterSection};
 use leasehold_node_config::document;
@@ -56,7 +57,10 @@ pub(crate) fn reload(target: &Target, args: &Reload) -> anyhow::Result<()> {
     );
     let call = |dry_run| {
         let answer = target.with_long_timeout().revising(dry_run).ask(async |mut client| {
-            with_elapsed_time("reloading", client.reload(ReloadRequest { dry_run })).await
+            let answer =
+                with_elapsed_time("reloading", client.reload(ReloadRequest { dry_run })).await;
+            // With `systemctl reload`, the error goes to the journal.
+            if out::is_note_for_caller() { answer.map_err(RefusedFile::reveal_in) } else { answer }
         });
         answer.map_err(if_too_old(OLD_DAEMON))
     };

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use leasehold_daemon::api::grpc::backends::BEYOND_NFTABLES;
 use leasehold_daemon::member::cluster_file::{ClusterFile, parse_document};
+use leasehold_daemon::member::refused_file::RefusedFile;
 use leasehold_daemon::support::out;
 use leasehold_model::Config;
 use leasehold_node_config::cluster_file::{check_together, split};
@@ -46,7 +47,8 @@ impl Document {
                 let (section, text) = split(&text);
                 let cluster =
                     (!section.trim().is_empty()).then(|| ClusterFile::parse(path, &section));
-                Ok(Self { name, text, cluster: cluster.transpose()?, is_keepalived: false })
+                let cluster = cluster.transpose().map_err(RefusedFile::reveal)?;
+                Ok(Self { name, text, cluster, is_keepalived: false })
             }
             Some(_) | None => {
                 bail!(

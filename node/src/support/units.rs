@@ -49,7 +49,9 @@ pub(crate) fn advice_without_daemon(data_dir: &Path) -> String {
 fn obstacle_to_first_start(data_dir: &Path) -> Option<anyhow::Error> {
     // Other users can't read what the daemon can.
     let path = file_of_empty_host(data_dir).filter(|_| nix::unistd::geteuid().is_root())?;
-    ClusterFile::read(&path).and_then(|file| file.config().and_then(|_| file.secret())).err()
+    ClusterFile::read(&path)
+        .and_then(|file| file.config().map_err(Into::into).and_then(|_| file.secret()))
+        .err()
 }
 
 /// The cluster file by which the daemon of `data_dir` has yet to become a member, if any.

@@ -52,6 +52,9 @@ pub struct Config {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Global {
+    /// What alerts call the cluster. Default: its first VIP.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cluster_name: Option<String>,
     /// keepalived's `router_id`, per director: a name for humans, in logs and mail.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub router_id: BTreeMap<String, String>,

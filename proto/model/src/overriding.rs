@@ -35,6 +35,18 @@ pub enum Override {
 /// The active overrides, by real server.
 pub type Overrides = BTreeMap<RealName, Override>;
 
+impl RealServer {
+    /// Whether an operator keeps new clients away from this server, by `word` or by its weight.
+    #[must_use]
+    pub fn is_out_of_service(&self, word: Option<&Override>) -> bool {
+        match word {
+            Some(Override::Drain | Override::Disable) => true,
+            Some(Override::Weight(weight)) => *weight == 0,
+            None => self.weight == 0,
+        }
+    }
+}
+
 /// The virtual servers whose overrides differ between `before` and `now`. May contain duplicates.
 pub fn overridden_since<'a>(
     now: &'a Overrides,

@@ -13,6 +13,7 @@ mod client_certificate;
 mod legacy;
 mod sessions;
 mod sys;
+mod trusted;
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,7 +22,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use leasehold_model::{HttpVersion, Sni, TlsCheck, Trust};
 use rustls::client::danger::ServerCertVerifier;
-use rustls::client::{ClientConfig, Resumption, WebPkiServerVerifier};
+use rustls::client::{ClientConfig, Resumption};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{AlertDescription, CertificateError, RootCertStore};
@@ -223,11 +224,7 @@ fn build_config(key: &Key) -> io::Result<ClientConfig> {
     };
     let verifier: Arc<dyn ServerCertVerifier> = match roots {
         None => Arc::new(any::AnyCertificate(provider.clone())),
-        Some(roots) => {
-            let builder =
-                WebPkiServerVerifier::builder_with_provider(roots.into(), provider.clone());
-            builder.build().map_err(io::Error::other)?
-        }
+        Some(roots) => Arc::new(trusted::TrustedCertificate::new(roots, provider.clone())?),
     };
     let mut config = builder.with_custom_certificate_verifier(verifier).with_no_client_auth();
     if let Some(files) = key.client.clone() {

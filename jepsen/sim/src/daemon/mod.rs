@@ -1,6 +1,7 @@
 //! A member's daemon: Leasehold's real consensus, store, governor and lease loop on a simulated
 //! machine.
 
+mod alerts;
 pub(crate) mod ancestry;
 mod attachments;
 mod client_probes;
@@ -161,6 +162,17 @@ async fn serve(
     tokio::spawn(note_voters(parts.clone(), raft.clone()));
     if parts.shape.has_arbiter && parts.role() == Role::Director {
         tokio::spawn(spare_vote::run(parts.clone(), raft.clone(), report.clone()));
+    }
+    if parts.world.lock().receiver.is_some() {
+        let sender = alerts::Sender {
+            parts: parts.clone(),
+            raft: raft.clone(),
+            governor: governor.clone(),
+            report: report.clone(),
+            liveness: liveness.subscribe(),
+            no_quorum: watch::Sender::default(),
+        };
+        tokio::spawn(sender.run());
     }
     let to_leader = ToLeader::new(governor, &raft, wires);
     tokio::spawn(machine::run(parts.clone(), raft.clone(), to_leader, to_voters, liveness, report));

@@ -306,6 +306,9 @@ async fn configure(parts: &Parts, raft: &RaftNode) -> Result<(), String> {
         Moved(0) => document(number),
         Moved(_) => copy_document(number, parts.ledger().copy_contests),
     }?;
+    if parts.world.lock().receiver.is_some() {
+        config.global.alerts.ntfy = Some("http://receiver".into());
+    }
     let change = parts.ledger().ancestry.mark(&mut config, &state);
     // All hosts restore the address at the same time, whereas real daemons take turns. Drafts of
     // several entries would keep replacing each other, so use a single entry for this change.

@@ -2,6 +2,7 @@
 //! invariants.
 
 mod acts;
+mod alerts;
 mod arming;
 mod client_checks;
 mod cloud;
@@ -30,6 +31,7 @@ use crate::nemesis::Bounds;
 use crate::network::{Call, Moved, Network, Packet, framed};
 use crate::panics;
 use crate::plant::Plant;
+use crate::receiver::Receiver;
 use crate::shape::Shape;
 use crate::sys;
 use crate::trace::Trace;
@@ -57,6 +59,7 @@ pub struct Settings {
     pub tests_placement: bool,
     pub tests_members: bool,
     pub tests_cloud: bool,
+    pub tests_alerts: bool,
     /// The only act of a run that tests members.
     pub act: Option<Act>,
 }
@@ -151,6 +154,7 @@ impl Simulation {
         let world = Shared::new(hosts, settings.plant, Trace::new(scratch));
         world.lock().tests_placement = settings.tests_placement || settings.checks_clients();
         world.lock().cloud = settings.tests_cloud.then(|| Provider::new(stream(3)));
+        world.lock().receiver = settings.tests_alerts.then(Receiver::default);
         let has_arbiter = shape.has_arbiter;
         world.lock().arbiter =
             has_arbiter.then(|| Store::new(stream(4), plant == Some(Plant::TwoWinners)));
@@ -161,6 +165,7 @@ impl Simulation {
         let can_be_old = !tests_members
             && !settings.tests_placement
             && !settings.tests_cloud
+            && !settings.tests_alerts
             && !settings.is_dynamic
             && !shape.is_pair();
         let old_runs = match plant {
@@ -220,6 +225,9 @@ impl Simulation {
         }
         if self.settings.tests_cloud {
             return self.test_cloud();
+        }
+        if self.settings.tests_alerts {
+            return self.test_alerts();
         }
         self.heal_and_judge(None)?;
         if self.settings.shape.has_arbiter {

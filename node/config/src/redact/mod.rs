@@ -21,12 +21,11 @@ const HIDDEN: &str = "(hidden)";
 
 /// The settings whose free text names an interface, a user, a file, a host or another item.
 const PUBLIC: &str = "interface interface_at interface_names dev iif oif bind_if label instance \
-    members name router_id user group script_user script_group file track_file notify_fifo \
-    vrrp_notify_fifo lvs_notify_fifo trust client_certificate persistence_engine helo_name \
+    members name cluster_name router_id user group script_user script_group file track_file \
+    notify_fifo vrrp_notify_fifo lvs_notify_fifo trust client_certificate persistence_engine helo_name \
     smtp_helo_name sni elastic_ip route_tables";
 
-const PUBLIC_IN_CLUSTER: [&str; 6] =
-    ["directors", "witnesses", "secret_file", "profile", "timing", "quorum"];
+const PUBLIC_IN_CLUSTER: [&str; 5] = ["directors", "witnesses", "profile", "timing", "quorum"];
 
 /// A shorter value is removed from messages only where it is a whole word.
 const SUBSTRING_MIN: usize = 6;
@@ -68,7 +67,7 @@ impl Redactor {
             match value.as_table_mut().filter(|_| key == "cluster") {
                 Some(section) => section
                     .iter_mut()
-                    .filter(|(key, _)| !PUBLIC_IN_CLUSTER.contains(&key.as_str()))
+                    .filter(|(key, value)| !is_public_in_cluster(key, value))
                     .for_each(|(key, value)| self.setting(key, None, value)),
                 None => self.setting(key, shape().find(key), value),
             }
@@ -183,6 +182,12 @@ impl Redactor {
         let unusual = words.filter(|word| word.len() > SUBSTRING_MIN && !is_plain(word));
         self.words.extend(unusual.map(str::to_owned));
     }
+}
+
+/// A `secret_file` that is no absolute path may be the secret itself.
+fn is_public_in_cluster(key: &str, value: &Value) -> bool {
+    PUBLIC_IN_CLUSTER.contains(&key)
+        || (key == "secret_file" && value.as_str().is_some_and(|path| path.starts_with('/')))
 }
 
 fn public_part(url: &str) -> String {

@@ -7,5 +7,6 @@ pub mod expired_witness;
 pub mod last_result;
 pub mod margin;
 pub mod outages;
+pub mod presence;
 pub mod real_servers;
 pub mod status;

@@ -152,12 +152,13 @@ impl Board<'_> {
         record.delays_return = return_wait(&record).is_some_and(|wait| age < wait);
         // It returns only once, so that an operator's `move` lasts.
         record.began_on.take_if(|first| *first == holder && record.failed.len() > 1);
-        if clients.has_failed() {
+        let has_failed = clients.has_failed();
+        if has_failed {
             record.unproven.insert(holder);
         } else if clients.has_passed() {
             record.unproven.remove(&holder);
         }
-        if clients.calls_for_move() {
+        if has_failed && !slot.paused {
             if round_wait(&record).is_some_and(|wait| age >= wait) {
                 record.failed.clear();
                 record.is_between_rounds = false;

@@ -7,7 +7,8 @@
 use std::net::IpAddr;
 
 use leasehold_model::{
-    ClientCheckResult, ClientFailure, ClientView, Code, Condition, Network, Role, Severity,
+    ClientCheckResult, ClientFailure, ClientView, Code, Condition, Instance, Network, Role,
+    Severity,
 };
 
 use super::client_rounds::why_it_stays;
@@ -42,10 +43,13 @@ impl<'a, 'b> Clients<'a, 'b> {
         self.slot.members.iter().filter(move |_| is_reachable).filter_map(|(name, instance)| {
             let vips = || networks(instance, self.holder.name);
             let mut checked = vips().take_while(|_| instance.client_check.is_some());
-            checked.find_map(|(.., vip)| self.failed_check(name, vip.address)).or_else(|| {
-                self.views().find(|(_, view)| !view.unanswered.is_empty())?;
-                vips().find_map(|(_, network, vip)| self.failed_pings(name, network, vip.address))
-            })
+            checked.find_map(|(.., vip)| self.failed_check((name, instance), vip.address)).or_else(
+                || {
+                    self.views().find(|(_, view)| !view.unanswered.is_empty())?;
+                    vips()
+                        .find_map(|(_, network, vip)| self.failed_pings(name, network, vip.address))
+                },
+            )
         })
     }
 
@@ -116,7 +120,11 @@ impl<'a, 'b> Clients<'a, 'b> {
             })
     }
 
-    fn failed_check(&self, instance: &'a str, vip: IpAddr) -> Option<AgreedFailure<'a>> {
+    fn failed_check(
+        &self,
+        (instance, settings): (&'a str, &Instance),
+        vip: IpAddr,
+    ) -> Option<AgreedFailure<'a>> {
         let failures = self.results(vip).map(|(member, result)| {
             Some((member, result.failure.as_ref().filter(|_| result.epoch == self.slot.epoch)?))
         });
@@ -140,7 +148,12 @@ impl<'a, 'b> Clients<'a, 'b> {
         };
 
         let (names, why) = (names(&members), &first.why);
-        let why = format!("the client check fails from {names}: {why}{remark}");
+        let port =
+            settings.client_probe().map(|(service, _)| format!(" of port {}", service.port()));
+        let why = format!(
+            "the client check{} fails from {names}: {why}{remark}",
+            port.unwrap_or_default()
+        );
         let severity = if is_confirmed { Severity::Down } else { Severity::Warning };
         let condition =
             self.with_cause(Condition::new(Code::ClientCheckFailed, why).with_severity(severity));

@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow, ensure};
 use leasehold_model::{Config, Role};
-use leasehold_node_config::cluster_file::{self, ArbiterSetting, ListedMember};
+use leasehold_node_config::cluster_file::{self, ArbiterSetting, ClusterSection, ListedMember};
 use leasehold_node_config::{Diagnostic, document, text};
 use leasehold_node_core::changes::cluster_file::{Contents, Settings, TimingSetting};
 use leasehold_node_core::quorum::bootstrap::HostState;
@@ -14,6 +14,8 @@ use leasehold_raft::identity::{Purpose, SharedSecret, check_address, check_name}
 use leasehold_raft::lease::{Profile, Timing};
 use serde::{Deserialize, Serialize};
 use tonic::Status;
+
+use super::refused_file::RefusedFile;
 
 pub const DEFAULT_PATH: &str = "/etc/leasehold/cluster.toml";
 
@@ -28,41 +30,54 @@ pub struct ClusterFile {
     pub section: String,
     pub arbiter: Option<ArbiterSetting>,
     pub secret_path: PathBuf,
+    names_secret: bool,
     name: String,
     document: String,
 }
 
 impl ClusterFile {
     pub fn read(path: &Path) -> anyhow::Result<Self> {
-        Self::parse(path, &read_text(path)?)
+        Ok(Self::parse(path, &read_text(path)?)?)
     }
 
-    pub fn parse(path: &Path, text: &str) -> anyhow::Result<Self> {
+    pub fn parse(path: &Path, text: &str) -> Result<Self, RefusedFile> {
         let (name, (text, document)) = (path.display().to_string(), cluster_file::split(text));
-        let mut section = cluster_file::parse(&name, &text).map_err(|error| anyhow!("{error}"))?;
+        let section = cluster_file::parse(&name, &text);
+        let section = section.map_err(|error| RefusedFile::at(&name, &error))?;
+        Self::of(path, section, document).map_err(|error| RefusedFile::anywhere(&name, &error))
+    }
+
+    fn of(path: &Path, mut section: ClusterSection, document: String) -> anyhow::Result<Self> {
         let arbiter = section.arbiter.take();
         let members = section.members();
         for member in &members {
-            let checked = check_name(&member.name).and_then(|()| check_address(&member.address));
-            checked.with_context(|| name.clone())?;
+            check_name(&member.name).and_then(|()| check_address(&member.address))?;
         }
         let profile = section.profile.as_deref().map(str::parse::<Profile>).transpose();
         let timing = section.timing.as_deref().map(parse_timing).transpose();
-        let timing = timing.with_context(|| format!("{name}: timing in [cluster]"))?;
+        let timing = timing.context("timing in [cluster]")?;
         let secret = section.secret_file.as_deref().unwrap_or(DEFAULT_SECRET);
         Ok(Self {
             members,
-            profile: profile.with_context(|| name.clone())?,
+            profile: profile?,
             settings: Settings { timing, quorum: section.quorum },
             section: section.to_toml(),
             arbiter,
             secret_path: path.parent().unwrap_or(path).join(secret),
-            name,
+            names_secret: section.secret_file.is_some(),
+            name: path.display().to_string(),
             document,
         })
     }
 
     pub fn secret(&self) -> anyhow::Result<SharedSecret> {
+        // The path is not shown, since the setting may be the secret itself by mistake.
+        ensure!(
+            !self.names_secret || self.secret_path.try_exists().unwrap_or(true),
+            "there is no secret in the file that secret_file names in {}; correct the setting, or \
+             copy the secret there",
+            self.name
+        );
         Ok(SharedSecret::read(&self.secret_path)?)
     }
 
@@ -75,18 +90,18 @@ impl ClusterFile {
     }
 
     /// The configuration, if the file has any.
-    pub fn config(&self) -> anyhow::Result<Option<Config>> {
+    pub fn config(&self) -> Result<Option<Config>, RefusedFile> {
         let (config, mut diagnostics) = parse_document(&self.name, &self.document);
         diagnostics.extend(
             config.iter().flat_map(|config| cluster_file::check_together(&self.members, config)),
         );
         if let Some(error) = diagnostics.iter().find(|diagnostic| diagnostic.is_error()) {
-            bail!("{error}");
+            return Err(RefusedFile::at(&self.name, error));
         }
         Ok(config.filter(|config| *config != Config::default()))
     }
 
-    pub(crate) fn contents(&self) -> anyhow::Result<Contents> {
+    pub(crate) fn contents(&self) -> Result<Contents, RefusedFile> {
         Ok(Contents { config: self.config()?.map(Arc::new), settings: self.settings })
     }
 }

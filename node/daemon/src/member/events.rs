@@ -4,16 +4,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold_model::{Code, Condition, NodeId, Role};
+use leasehold_model::Code;
 use leasehold_node_core::lease::renewals::PathStatus;
 use leasehold_node_core::lease::report::Fact;
 use leasehold_node_core::observability::events::{
-    NoQuorum, Outbox, PathWatch, QuorumWatch, Rollback, SpareStatus, Voters, describe_event,
+    NoQuorum, Outbox, PathWatch, QuorumWatch, describe_event,
 };
-use leasehold_node_lease::{ReportSender, governor};
-use leasehold_raft::MissingEntries;
+use leasehold_node_lease::{ReportSender, governor, view};
 use leasehold_raft::clock::{boot_now, unix_ms};
-use leasehold_raft::node::{Members, RaftNode};
+use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{Command, EVENTS, Event, EventKind, JournalRecord, LINEAGE};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
@@ -221,14 +220,7 @@ async fn watch_quorum(
     let mut watch = QuorumWatch::new(reporter.node.clone(), &raft.timing(), boot_now());
     while !*raft.removed().borrow() {
         raft.pause(raft.timing().ttl / 4).await;
-        watch.handle_timing(&raft.timing());
-        let event = match raft.since_leader_contact().filter(|_| raft.has_working_leader()) {
-            Some(ago) => watch.handle_leader(ago, boot_now(), unix_ms()),
-            None => {
-                let own = report.borrow().conditions.of(None).to_vec();
-                watch.handle_no_leader(voters(raft, &own), boot_now(), unix_ms())
-            }
-        };
+        let event = view::poll_quorum(&mut watch, raft, report);
         no_quorum.send_replace(watch.lost().cloned());
         let Some(event) = event else { continue };
         match watch.lost() {
@@ -240,33 +232,5 @@ async fn watch_quorum(
             None => tracing::warn!("quorum is back: {}", describe_event(&event).text),
         }
         reporter.push(JournalRecord::Event(event));
-    }
-}
-
-/// The voters, as this member sees them while it has no leader. `own` are its conditions.
-pub(crate) fn voters(raft: &RaftNode, own: &[Condition]) -> Voters {
-    let (voters, silent) = (raft.latest_known_voters(), raft.unreachable_peers());
-    let state = raft.state().borrow().clone();
-    let Members { voters: mut peers, learners, voter_sets } = raft.members();
-    peers.extend(learners);
-    let name = |node: &NodeId| {
-        peers.get(node).map_or_else(|| format!("node {node}"), |peer| peer.name.clone())
-    };
-    let is_silent = |node: &&NodeId| silent.contains(node) || !peers.contains_key(node);
-    let rollback = raft.missing_entries().map(|missing| match missing {
-        MissingEntries::NotOnVoters => {
-            Rollback::EntriesMissing { silent: silent.iter().map(name).collect() }
-        }
-        MissingEntries::Unsigned(witness) => Rollback::EntriesUnsigned { witness: name(&witness) },
-    });
-    let survivor = raft.logs().newest(|node| state.role_of(node) == Some(Role::Director));
-    Voters {
-        rollback,
-        // A peer's newer log may have other voters.
-        spare: SpareStatus::of(raft.node(), &voter_sets, own).filter(|_| voters.len() == 2),
-        survivor: survivor.as_ref().map(name),
-        voters: voters.len(),
-        silent: voters.iter().filter(is_silent).map(name).collect(),
-        sole_voter: voters.first().filter(|_| voters.len() == 1).map(name),
     }
 }

@@ -18,6 +18,7 @@ pub(crate) mod introduction;
 pub(crate) mod listen;
 pub(crate) mod outages;
 pub mod own_address;
+pub mod refused_file;
 pub mod saved_outages;
 pub mod secret;
 pub mod timing;

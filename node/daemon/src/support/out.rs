@@ -3,6 +3,8 @@
 use std::io::{ErrorKind, IsTerminal, Write};
 use std::process::ExitCode;
 
+use nix::sys::stat::{FileStat, fstat};
+
 /// Prints `text`, ending in a newline. A closed pipe, as with `| head`, is no error.
 pub fn data(text: &str) -> anyhow::Result<()> {
     let mut stdout = std::io::stdout().lock();
@@ -56,6 +58,17 @@ pub fn screen(text: &str, rows: usize) -> anyhow::Result<()> {
     let mut stdout = std::io::stdout().lock();
     write!(stdout, "\x1b[H{shown}\x1b[J")?;
     Ok(stdout.flush()?)
+}
+
+/// Whether stderr goes to a person.
+pub fn is_note_on_terminal() -> bool {
+    std::io::stderr().is_terminal()
+}
+
+/// Whether stderr goes to whoever runs the command, as by `ssh`. A file or a socket is a log.
+pub fn is_note_for_caller() -> bool {
+    let is_pipe = |found: FileStat| found.st_mode & libc::S_IFMT == libc::S_IFIFO;
+    is_note_on_terminal() || fstat(std::io::stderr()).is_ok_and(is_pipe)
 }
 
 pub fn note(text: &str) {

@@ -5,6 +5,7 @@ use std::fmt::Display;
 
 use anyhow::{anyhow, bail};
 use leasehold_daemon::api::status::host_report::HostReport;
+use leasehold_daemon::member::cluster_file::ClusterFile;
 use leasehold_daemon::support::utc::utc;
 use leasehold_node_config::redact::Redactor;
 use leasehold_node_core::observability::status::Status;
@@ -79,7 +80,7 @@ impl Bundle {
 
     pub(super) fn add_host(&mut self, name: &str, mut host: HostReport) {
         host.missing.iter().for_each(|(topic, why)| self.lacks(name, topic, why));
-        match host.cluster_file.map(|text| self.redactor.document(&text)) {
+        match host.cluster_file.map(|text| self.redact_cluster_file(&text)) {
             Some(Ok(text)) => self.add_document(format!("cluster file of {name}"), &text),
             Some(Err(why)) => self.lacks(name, "cluster file", &why),
             None => {}
@@ -88,6 +89,14 @@ impl Bundle {
             journal.retain(|line| begins_message(line));
         }
         self.add(name, "host", Ok(json!(host.topics)));
+    }
+
+    /// A file that would be refused is left out, since any of its values may be a misplaced secret.
+    fn redact_cluster_file(&mut self, text: &str) -> Result<String, String> {
+        let redacted = self.redactor.document(text)?;
+        let file = ClusterFile::parse("cluster.toml".as_ref(), text);
+        file.and_then(|file| file.config()).map_err(|refused| refused.to_string())?;
+        Ok(redacted)
     }
 
     fn add_document(&mut self, title: String, text: &str) {

@@ -78,6 +78,9 @@ pub struct Condition {
     pub cause: Option<ConditionCause>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Since>,
+    /// An operator's unfinished work explains the condition, so it is no incident.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_expected: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -101,7 +104,8 @@ impl Condition {
     #[must_use]
     pub fn new(code: Code, problem: impl Into<Problem>) -> Self {
         let (severity, Problem { reason, remedy }) = (code.severity(), problem.into());
-        Self { severity, code, subject: String::new(), reason, remedy, cause: None, since: None }
+        let (subject, cause, since, is_expected) = Default::default();
+        Self { severity, code, subject, reason, remedy, cause, since, is_expected }
     }
 
     /// The reason, followed by the remedy if the condition has its own.
@@ -118,6 +122,11 @@ impl Condition {
     #[must_use]
     pub fn with_severity(self, severity: Severity) -> Self {
         Self { severity, ..self }
+    }
+
+    #[must_use]
+    pub fn expected_if(self, is_expected: bool) -> Self {
+        Self { is_expected, ..self }
     }
 
     #[must_use]

@@ -31,9 +31,12 @@ pub struct Alert {
     pub is_own_view: bool,
     /// The keys of the faults that count as told from now on.
     pub faults: BTreeMap<String, HealthVerdict>,
+    /// What clients feel, in one short line. Empty before format 11.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub subject: String,
     /// The main cause, in one short line.
     pub summary: String,
-    /// Each condition with its remedy.
+    /// The paragraphs of the text.
     pub lines: Vec<String>,
     /// The names of channels.
     pub undelivered: BTreeSet<String>,
@@ -63,7 +66,8 @@ impl Alert {
 
     fn text_bytes(&self) -> usize {
         let lists = self.faults.keys().chain(&self.lines).chain(&self.undelivered);
-        lists.chain([&self.cluster, &self.node, &self.summary]).map(|text| text.len() + 1).sum()
+        let texts = lists.chain([&self.cluster, &self.node, &self.subject, &self.summary]);
+        texts.map(|text| text.len() + 1).sum()
     }
 
     #[must_use]
@@ -149,7 +153,7 @@ mod tests {
     use crate::state::Command;
 
     fn own_view(node: &str, number: u64, channel: &str) -> Alert {
-        let (cluster, faults, summary, lines) = Default::default();
+        let (cluster, faults, subject, summary, lines) = Default::default();
         Alert {
             number,
             first_unknown: 1,
@@ -161,6 +165,7 @@ mod tests {
             omits_local_channels: false,
             cluster,
             faults,
+            subject,
             summary,
             lines,
         }

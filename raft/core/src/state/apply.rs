@@ -95,6 +95,7 @@ impl State {
             Command::ClientRecords { revision, records } => self.set_records(*revision, records),
             Command::SpareVote(change) => self.change_spare_vote(*change),
             Command::Alert(alert) => self.record_alert(alert),
+            Command::Work(change) => self.change_work(change),
             Command::Migration(change) => self.change_migration(at, change),
             Command::Silence(silence) => set(&mut self.silence, silence.clone()),
         }
@@ -166,6 +167,7 @@ impl State {
         self.reconcile_groups(index, at, config);
         self.forget_overrides_of_removed(config);
         self.forget_results_of_changed(config);
+        self.note_new_servers(config);
         self.draft = None;
         self.revise(index, at, config, note, unshared_bytes);
         self.drop_uncontested();

@@ -10,7 +10,7 @@ use super::format::{first, is_first};
 use super::{
     Alert, Cause, ClientRecords, CommonResults, CredentialChange, ForkId, Forks, JournalRecord,
     MigrationChange, Note, Origin, Part, PauseChange, Retiring, Silence, SpareChange, TimingSource,
-    Winner,
+    Winner, WorkChange,
 };
 use crate::lease::Timing;
 
@@ -250,6 +250,8 @@ pub enum Command {
         node: NodeId,
         what: Withdrawal,
     },
+    /// Since format 11.
+    Work(WorkChange),
 }
 
 /// What a [`Command::Withdraw`] takes from a member.

@@ -7,7 +7,7 @@ use leasehold_model::{
     VirtualServer,
 };
 
-use super::format::{ALERTS, CHANGES, FIRST, SHARED};
+use super::format::{ALERTS, CHANGES, FIRST, SHARED, SUBJECTS};
 
 /// The first format with endpoints, roles, tracking per director, client certificates for checks,
 /// `retry_notify_master`, `auth_hmac`, `source_nat` and port sets.
@@ -20,6 +20,7 @@ const NEVER_HOLDS: u8 = 9;
 
 pub(super) fn format_of_change(change: &Change) -> u8 {
     match change {
+        Change::Global(global) if global.cluster_name.is_some() => SUBJECTS,
         Change::Global(global) if global_needs_format_10(global) => ALERTS,
         Change::Global(global) if global_needs_format_9(global) => NEVER_HOLDS,
         Change::Instance(_, Some(instance)) if instance_needs_format_9(instance) => NEVER_HOLDS,
@@ -123,6 +124,9 @@ fn real_server_needs_format_8(real: &RealServer) -> bool {
 
 /// The earliest format that supports every setting in `config`.
 pub(super) fn format_of(config: &Config) -> u8 {
+    if config.global.cluster_name.is_some() {
+        return SUBJECTS;
+    }
     if global_needs_format_10(&config.global) {
         return ALERTS;
     }

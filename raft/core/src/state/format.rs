@@ -32,8 +32,15 @@ use crate::lease::Timing;
 ///    predecessor, transactions, unconfirmed changes, and events about forks;
 /// 10. [`Command::Forks`], [`Command::Overrule`], [`Command::ClientRecords`], checkpoints,
 ///     alerts, migrations, spare votes, earlier predecessors, and outages that the new holder records;
-/// 11. [`Command::Withdraw`], unproven directors, and common results of other tracked items than scripts.
+/// 11. [`Command::Withdraw`], [`Command::Work`], `cluster_name`, the subjects of alerts, unproven
+///     directors, and common results of other tracked items than scripts.
 pub const FORMAT: u8 = 11;
+
+/// The first format with [`Command::Work`].
+pub const UNFINISHED_WORK: u8 = 11;
+
+/// The first format with `cluster_name`, and with the subject of an [`Alert`](super::Alert).
+pub const SUBJECTS: u8 = 11;
 
 /// The first format with the common results of endpoints, processes and files.
 pub const ITEM_RESULTS: u8 = 11;
@@ -107,6 +114,7 @@ impl Command {
     #[must_use]
     pub fn format(&self) -> u8 {
         match self {
+            Self::Work(_) => UNFINISHED_WORK,
             Self::Withdraw { .. } => WITHDRAWALS,
             Self::Asked { command, .. } if let Self::Withdraw { .. } = &**command => WITHDRAWALS,
             Self::Forks(_) | Self::Overrule { .. } => VERDICTS,
@@ -205,6 +213,12 @@ impl State {
     /// The earliest format that holds this state.
     #[must_use]
     pub fn format(&self) -> u8 {
+        let draft = self.draft.iter().map(|draft| &*draft.config);
+        let documents: Vec<_> =
+            self.history.documents().chain(draft).chain([&*self.config]).collect();
+        if documents.iter().any(|config| config.global.cluster_name.is_some()) {
+            return SUBJECTS;
+        }
         if has_other_items(&self.common_results) {
             return ITEM_RESULTS;
         }
@@ -223,9 +237,6 @@ impl State {
         if !self.client_records.is_empty() {
             return CLIENT_RECORDS;
         }
-        let draft = self.draft.iter().map(|draft| &*draft.config);
-        let documents: Vec<_> =
-            self.history.documents().chain(draft).chain([&*self.config]).collect();
         if !self.alerts.is_empty()
             || documents.iter().any(|config| global_needs_format_10(&config.global))
         {

@@ -365,6 +365,7 @@ impl State {
             | Command::Asked { .. }
             | Command::Shortened { .. }
             | Command::Alert(_)
+            | Command::Work(_)
             | Command::SpareVote(_)
             | Command::ClientRecords { .. }
             | Command::CommonResults { .. }

@@ -34,6 +34,7 @@ mod shares;
 mod spare_vote;
 mod timing;
 mod unconfirmed;
+mod unfinished;
 mod validate;
 mod view;
 mod witness;
@@ -59,7 +60,7 @@ pub use event::{Event, EventKind, JournalRecord, Move, MoveDetails, OperatorActi
 pub use forks::{ForkId, Forks, RECOVER_COMMANDS, Verdict, VerdictKind, Winner};
 pub use format::{
     ALERTS, CHANGES, CLIENT_RECORDS, CREDENTIALS, EVENTS, FIRST, FORMAT, ITEM_RESULTS, LINEAGE,
-    OUTAGES, SPARE_VOTE, UNPROVEN_DIRECTORS, VERDICTS, VOTER_RENEWALS,
+    OUTAGES, SPARE_VOTE, SUBJECTS, UNFINISHED_WORK, UNPROVEN_DIRECTORS, VERDICTS, VOTER_RENEWALS,
 };
 pub use history::{
     BYTES_KEPT, History, MESSAGE_MAX, Note, Origin, REVISIONS_KEPT, RevisionNotFound, RevisionView,
@@ -81,6 +82,7 @@ pub use shares::Shares;
 pub use spare_vote::{SpareChange, SpareVote};
 pub use timing::{TimingChange, TimingSource};
 pub use unconfirmed::Unconfirmed;
+pub use unfinished::{UNFINISHED_MAX, UnfinishedWork, WorkChange};
 pub use view::{HeldInstance, RetiringVips};
 pub use witness::WITNESS_REFUSAL;
 
@@ -151,6 +153,8 @@ pub struct State {
     pub client_records: Arc<ClientRecords>,
     #[serde(default, skip_serializing_if = "AlertLog::is_empty")]
     pub alerts: AlertLog,
+    #[serde(default, skip_serializing_if = "UnfinishedWork::is_empty")]
+    pub unfinished: Arc<UnfinishedWork>,
     /// `None` while the cluster still uses its initial timing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retimed: Option<TimingChange>,

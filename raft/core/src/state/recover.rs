@@ -66,6 +66,7 @@ impl State {
         self.pins.clear();
         self.client_check_failures.clear();
         self.client_records = Arc::default();
+        self.unfinished = Arc::default();
         self.tokens.clear();
         self.clients = self.clients.map(|_| Arc::default());
         Arc::make_mut(&mut self.journal).absent.clear();

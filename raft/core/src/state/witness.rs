@@ -28,6 +28,7 @@ impl Command {
             | Self::Address { .. }
             | Self::SpareAddresses { .. }
             | Self::Record { .. }
+            | Self::Work(_)
             | Self::Shortened { .. }
             | Self::RenewWithVoters => false,
             Self::Found { .. }

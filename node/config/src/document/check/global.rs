@@ -11,6 +11,9 @@ use crate::document::MAX_LVS_TIMEOUT_S;
 /// The largest UDP payload over IPv4.
 const MAX_SYNC_BYTES: u16 = 65507;
 
+/// The name begins the subject of an alert, of which a phone shows little.
+const CLUSTER_NAME_MAX: usize = 64;
+
 impl Check {
     pub(super) fn global(&mut self, config: &Config) {
         self.multicast(
@@ -23,6 +26,13 @@ impl Check {
             config.global.vrrp_mcast_group6,
             "use an address in ff00::/8; the standard for VRRP is ff02::12",
         );
+        self.if_set("cluster_name", config.global.cluster_name.as_deref(), |check, name| {
+            if !(1..=CLUSTER_NAME_MAX).contains(&name.chars().count()) {
+                let message = format!("cluster_name must have 1 to {CLUSTER_NAME_MAX} characters");
+                check.error(message, "for example \"shop\"");
+            }
+            check.printable(name);
+        });
         self.at("alerts", |check| check.alerts(&config.global.alerts));
         for (director, id) in &config.global.router_id {
             self.at_path(&["router_id", director], |check| {

@@ -13,6 +13,8 @@ const MAX_PACING_US: u32 = 1_000_000;
 
 pub(super) fn global() -> Settings<Global> {
     settings! { Global::default();
+        /// What alerts call the cluster.
+        cluster_name: text().or("the first VIP"),
         /// The multicast group of IPv4 adverts.
         vrrp_mcast_group4: from_str("an IPv4 address").or("224.0.0.18"),
         /// The multicast group of IPv6 adverts.

@@ -58,7 +58,7 @@ pub(super) fn alerts() -> Settings<Alerts> {
         notification_email: set(text()).alias("notification_email"),
         /// The sender of mail.
         notification_email_from:
-            text().or("`leasehold@` and the director's name").alias("notification_email_from"),
+            text().or("`leasehold@` and the host's full name").alias("notification_email_from"),
         /// The mail relay: `"HOST:PORT"`, or `"HOST"` for port 25.
         smtp_server: relay().optional().alias("smtp_server"),
         /// Encrypts mail, and verifies the relay's certificate. Port 587 usually needs `starttls`,
@@ -72,7 +72,7 @@ pub(super) fn alerts() -> Settings<Alerts> {
         /// How long to wait for the mail relay.
         smtp_connect_timeout_ms: number(1..=3_600_000).or("30000").alias("smtp_connect_timeout"),
         /// The host name that is sent in the HELO command to the mail relay.
-        smtp_helo_name: text().or("the node's name").alias("smtp_helo_name"),
+        smtp_helo_name: text().or("the host's full name, or else its address").alias("smtp_helo_name"),
         /// The default `smtp_alert` of instances and sync groups.
         smtp_alert: boolean().alias("smtp_alert").alias("smtp_alert_vrrp"),
         /// The default `smtp_alert` of real servers and virtual servers.

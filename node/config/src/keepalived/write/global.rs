@@ -23,6 +23,7 @@ impl Writer<'_> {
     fn global_defs(&mut self) {
         let global = &self.config.global;
         let Global {
+            cluster_name,
             router_id,
             vrrp_mcast_group4,
             vrrp_mcast_group6,
@@ -68,6 +69,9 @@ impl Writer<'_> {
             Dataplane::Ipvs | Dataplane::Nftables => {
                 self.leave_out("dataplane", "keepalived always forwards with IPVS");
             }
+        }
+        if cluster_name.is_some() {
+            self.leave_out("cluster_name", "keepalived has no such setting");
         }
         if drain_timeout_ms.is_some() {
             let why = "keepalived does not drain a removed real server; the kernel's settings \

@@ -73,14 +73,8 @@ impl Leader {
     /// was cut off would revoke the leases of members that could not report to it. The winner of a
     /// spare vote was cut off, but only from a peer that it outvotes.
     pub(super) fn awaits_reports(&self, now: BootNanos) -> Option<BootNanos> {
-        let is_awaited =
-            |node: &NodeId| self.reports.get(*node).is_none() && !self.failures.has_failed(*node);
-        let first = self
-            .state
-            .members
-            .keys()
-            .any(is_awaited)
-            .then(|| self.elected.after(self.timing.heartbeat));
+        let is_incomplete = self.reports.lack_running_member(&self.state, &self.failures.liveness);
+        let first = is_incomplete.then(|| self.elected.after(self.timing.heartbeat));
         let was_cut_off = (!self.failures.liveness.uses_spare_vote)
             .then(|| self.unacknowledged_at.after(self.timing.ttl));
         let until = first.max(was_cut_off).unwrap_or_default();

@@ -3,8 +3,10 @@
 use std::collections::BTreeMap;
 
 use leasehold_model::{BootNanos, MemberReport, NodeId};
+use leasehold_raft_core::state::State;
 
 use super::Contact;
+use crate::lease::renewals::Liveness;
 use crate::placement::Lag;
 
 #[derive(Clone, Debug)]
@@ -25,6 +27,13 @@ pub struct ReceivedReport {
 pub struct Reports(BTreeMap<NodeId, ReceivedReport>);
 
 impl Reports {
+    /// Whether a member that seems to run has no report.
+    #[must_use]
+    pub fn lack_running_member(&self, state: &State, liveness: &Liveness) -> bool {
+        let mut members = state.members.keys();
+        members.any(|node| !self.0.contains_key(node) && !liveness.failed.contains_key(node))
+    }
+
     /// Stores a report. Returns true if its content or the member's contact has changed.
     pub(super) fn record(
         &mut self,

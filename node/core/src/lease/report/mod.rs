@@ -9,6 +9,7 @@
 
 mod bind_probes;
 mod fault_ages;
+mod new_servers;
 mod obstacles;
 mod real_servers;
 mod service_failures;
@@ -29,6 +30,7 @@ use crate::quorum::forks::ForkConditions;
 
 pub use bind_probes::BindProbes;
 pub use fault_ages::FaultAges;
+pub use new_servers::NewServers;
 pub use obstacles::{Machine, obstacles};
 pub use real_servers::RealServerSummary;
 pub use service_failures::ServiceFailures;

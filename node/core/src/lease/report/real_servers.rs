@@ -8,8 +8,10 @@ use std::time::Duration;
 
 use leasehold_dataplane_core::service::Health;
 use leasehold_model::{
-    BootNanos, Check, Code, Condition, Config, Down, RealName, ServerKey, Severity, VirtualServer,
+    BootNanos, Check, Code, Condition, Config, Down, RealName, RealServer, ServerKey, Severity,
+    VirtualServer,
 };
+use leasehold_raft_core::state::State;
 
 use super::Fact;
 use crate::observability::real_servers::UNPROVEN;
@@ -29,14 +31,16 @@ pub struct RealServerSummary {
 }
 
 impl RealServerSummary {
-    /// Summarizes `health`. `why` looks up the reason for a real server's last failure.
+    /// Summarizes `health`. `why` looks up the reason for a real server's last failure. The virtual
+    /// servers in `new` have never had clients.
     pub fn handle_health(
         &mut self,
-        config: Arc<Config>,
+        (state, new): (&State, &BTreeSet<ServerKey>),
         health: Health,
         why: impl Fn(&RealName) -> Option<String>,
         now: BootNanos,
     ) -> Fact {
+        let config = state.config.clone();
         let changed = health.changed_since(&self.health).chain(config.affected_since(&self.config));
         self.degraded.extend(changed);
         self.degraded.retain(|name| {
@@ -58,9 +62,12 @@ impl RealServerSummary {
             self.recovered_at.extend(server.map(|server| (key, now.after(check_cycle(server)))));
         }
         self.recovered_at.retain(|key, at| *at > now && !self.confirmed_at.contains_key(key));
+        let may_be_down = |name: &RealName, real: &RealServer| {
+            new.contains(&name.server()) || real.is_out_of_service(state.overrides.get(name))
+        };
         let fact = Fact::RealServers {
-            down: summary(&excerpt, &health, why),
-            too_few: self.conditions(&config, now),
+            down: summary(&excerpt, &health, why, may_be_down),
+            too_few: self.conditions(&config, new, now),
         };
         (self.health, self.config) = (health, config);
         fact
@@ -73,19 +80,33 @@ impl RealServerSummary {
         all.copied().filter(|at| *at > now).min()
     }
 
-    /// For each instance, the condition of the worst of its virtual servers.
-    fn conditions(&self, config: &Config, now: BootNanos) -> BTreeMap<String, Condition> {
+    /// One condition for each instance. It has the severity of the worst virtual server, but a new
+    /// virtual server never hides another in its text.
+    fn conditions(
+        &self,
+        config: &Config,
+        new: &BTreeSet<ServerKey>,
+        now: BootNanos,
+    ) -> BTreeMap<String, Condition> {
         let (mut all, index) = (BTreeMap::<String, Condition>::new(), OnceCell::new());
         let keys = self.confirmed_at.keys().chain(self.recovered_at.keys());
+        let importance = |found: &Condition| {
+            (found.severity > Severity::Notice && !found.is_expected, found.severity)
+        };
+        let mut worst = BTreeMap::new();
         for server in keys.filter_map(|key| config.virtual_servers.get(key)) {
-            let condition = self.condition(server, now);
+            let condition = self.condition(server, now).expected_if(new.contains(&server.key()));
             let instances = index.get_or_init(|| config.vip_index()).of_server(server);
             for instance in instances.into_iter().filter_map(|(_, name)| name) {
-                if all.get(instance).is_none_or(|known| known.severity < condition.severity) {
+                let severity = worst.entry(instance).or_insert(condition.severity);
+                *severity = condition.severity.max(*severity);
+                if all.get(instance).is_none_or(|known| importance(known) < importance(&condition))
+                {
                     all.insert(instance.to_owned(), condition.clone());
                 }
             }
         }
+        all.iter_mut().for_each(|(instance, found)| found.severity = worst[instance.as_str()]);
         all
     }
 
@@ -117,23 +138,30 @@ fn check_cycle(server: &VirtualServer) -> Duration {
     checks.map(cycle).max().unwrap_or_default().saturating_add(CHECKED_WITHIN)
 }
 
-/// Summarizes the real servers that are down. Names the first `Down::NAMED_MAX` in configuration
-/// order, with their reasons from `why`, and only counts the rest.
-fn summary(config: &Config, health: &Health, why: impl Fn(&RealName) -> Option<String>) -> Down {
-    let mut named = BTreeMap::new();
-    let mut unnamed = 0_u32;
+/// Summarizes the real servers that are down. Names `Down::NAMED_MAX` of them with their reasons
+/// from `why`, and only counts the rest. Those that should be up come first.
+fn summary(
+    config: &Config,
+    health: &Health,
+    why: impl Fn(&RealName) -> Option<String>,
+    may_be_down: impl Fn(&RealName, &RealServer) -> bool,
+) -> Down {
+    let (mut failed, mut expected, mut count) = (Vec::new(), Vec::new(), 0_u32);
     for server in &config.virtual_servers {
         for real in server.real_servers.iter().filter(|real| !health.is_up(server, real)) {
-            if named.len() == Down::NAMED_MAX {
-                unnamed = unnamed.saturating_add(1);
-                continue;
+            count = count.saturating_add(1);
+            if failed.len() < Down::NAMED_MAX {
+                let name = RealName::new(server, real.address);
+                if may_be_down(&name, real) { expected.push(name) } else { failed.push(name) }
             }
-            let name = RealName::new(server, real.address);
-            let why = why(&name).unwrap_or_else(|| UNPROVEN.to_owned());
-            named.insert(name, short(why));
         }
     }
-    Down { named: Arc::new(named), unnamed }
+    let named = failed.into_iter().chain(expected).take(Down::NAMED_MAX).map(|name| {
+        count -= 1;
+        let why = why(&name).unwrap_or_else(|| UNPROVEN.to_owned());
+        (name, short(why))
+    });
+    Down { named: Arc::new(named.collect()), unnamed: count }
 }
 
 /// Returns the first line of `why`, truncated to `Down::REASON_MAX` bytes.
@@ -151,7 +179,7 @@ fn short(mut why: String) -> String {
 #[cfg(test)]
 mod tests {
     use leasehold_dataplane_core::service::{Findings, Verdict};
-    use leasehold_model::{CheckKind, Instance, Overrides, Protocol, RealServer, Service};
+    use leasehold_model::{CheckKind, Instance, Overrides, Protocol, Service};
 
     use super::*;
 
@@ -184,7 +212,7 @@ mod tests {
         let long = |_: &RealName| Some("no route to host; ".repeat(50));
         let size = |real| {
             let config = config(100, real);
-            let down = summary(&config, &all_down(&config), long);
+            let down = summary(&config, &all_down(&config), long, |_, _| false);
             assert_eq!(down.named.len(), Down::NAMED_MAX);
             let all = down.named.len() + usize::try_from(down.unnamed).unwrap();
             assert_eq!(all, 100 * usize::from(real));
@@ -194,6 +222,25 @@ mod tests {
         // The larger report may have one more digit in each port number.
         assert!(many <= some + Down::NAMED_MAX, "{many} bytes, and {some} for a tenth of them");
         assert!(many < 64 * 1024, "{many} bytes");
+    }
+
+    #[test]
+    fn what_may_be_down_hides_no_failure() {
+        let mut config = config(2, 40);
+        config.instances.insert("web".to_owned(), Instance::new(1, "eth0"));
+        let keys = Vec::from_iter(config.virtual_servers.iter().map(VirtualServer::key));
+        let state = State { config: Arc::new(config), ..State::default() };
+        let report = |new: &[ServerKey]| {
+            let (new, health) = (new.iter().cloned().collect(), all_down(&state.config));
+            let mut summary = RealServerSummary::default();
+            let fact = summary.handle_health((&state, &new), health, |_| None, BootNanos(1));
+            let Fact::RealServers { down, too_few } = fact else { panic!("{fact:?}") };
+            let named = BTreeSet::from_iter(down.named.keys().map(RealName::server));
+            (named, too_few["web"].reason.clone(), too_few["web"].is_expected)
+        };
+        let why = "192.168.1.100:2 has too few real servers".to_owned();
+        assert_eq!(report(&keys[..1]), ([keys[1].clone()].into(), why, false));
+        assert!(report(&keys).2);
     }
 
     #[test]
@@ -213,9 +260,10 @@ mod tests {
         server.real_servers[0].checks = vec![Check::new(CheckKind::Tcp)];
         config.virtual_servers = [server].into_iter().collect();
         let (config, mut summary) = (Arc::new(config), RealServerSummary::default());
+        let state = State { config: config.clone(), ..State::default() };
         let mut severity = |health: Health, seconds: u64| {
             let now = BootNanos(seconds * 1_000_000_000);
-            let fact = summary.handle_health(config.clone(), health, |_| None, now);
+            let fact = summary.handle_health((&state, &[].into()), health, |_| None, now);
             let Fact::RealServers { too_few, .. } = fact else { panic!("{fact:?}") };
             let wake = summary.poll_timeout(now).map(|at| at.since(now).as_secs());
             (too_few.get("web").map(|condition| condition.severity), wake)

@@ -6,8 +6,10 @@ use std::time::Duration;
 use leasehold_model::{Alerts, Role, Script, SecretUrl};
 use leasehold_raft_core::state::{Alert, Member};
 
-/// The limit of one member's attempt. A script has its own time in addition.
-const ATTEMPT_WITHIN: Duration = Duration::from_secs(40);
+use super::Progress;
+
+/// The time in which one member must hand a message over. The wait for the result comes on top.
+pub const HAND_OVER_WITHIN: Duration = Duration::from_secs(40);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Channel {
@@ -60,10 +62,12 @@ impl Channel {
 
     /// How long one member may try this channel.
     #[must_use]
-    pub fn time_limit(&self, settings: &Alerts) -> Duration {
+    pub fn time_limit(&self, settings: &Alerts, progress: &Progress) -> Duration {
         match self {
-            Self::Script(_) => ATTEMPT_WITHIN + settings.notify_timeout(),
-            Self::Mail | Self::Post(..) | Self::Fifo(_) => ATTEMPT_WITHIN,
+            Self::Script(_) => HAND_OVER_WITHIN + settings.notify_timeout(),
+            // These have limits of their own for both steps, which must end first.
+            Self::Mail | Self::Post(..) => HAND_OVER_WITHIN * 2 + progress.reply_within(),
+            Self::Fifo(_) => HAND_OVER_WITHIN,
         }
     }
 }

@@ -6,8 +6,10 @@ use leasehold_model::HealthVerdict;
 use leasehold_raft_core::state::{Alert, AlertLog};
 use serde::{Deserialize, Serialize};
 
-/// ntfy turns a message of over 4,096 bytes into an attachment.
-const TEXT_BYTES: usize = 4000;
+use super::Progress;
+
+/// ntfy turns a message of over 4,096 bytes into an attachment. The last line comes on top of this.
+const TEXT_BYTES: usize = 3600;
 
 /// What identifies an alert for Alertmanager.
 pub type Labels = BTreeMap<String, String>;
@@ -26,57 +28,69 @@ pub struct Message {
     pub text: String,
     pub firing: Option<Labels>,
     pub resolved: BTreeSet<Labels>,
+    // Earlier versions neither send nor read the other fields.
+    /// The name of the cluster.
+    #[serde(default)]
+    pub site: String,
+    /// What clients feel. Empty in a test, and before format 11.
+    #[serde(default)]
+    pub effect: String,
+    #[serde(default)]
+    pub also_firing: BTreeSet<Labels>,
+    #[serde(default)]
+    pub progress: Progress,
 }
 
 impl Message {
     /// `utc` formats a time.
     #[must_use]
-    pub fn new(alert: &Alert, log: &AlertLog, utc: impl Fn(u64) -> String) -> Self {
-        let Alert { cluster, node, unix_ms, is_own_view, .. } = alert.clone();
-        let mut paragraphs =
-            vec![format!("Seen by {node} at {}, in the cluster {cluster}.", utc(unix_ms))];
+    pub fn new(alert: &Alert, log: &AlertLog, site: &str, utc: impl Fn(u64) -> String) -> Self {
+        let Alert { cluster, node, unix_ms, is_own_view, subject, summary, .. } = alert.clone();
+        let mut around = log.alerts().split(|other| other.is_same(alert));
+        let (earlier, later) =
+            (around.next().unwrap_or_default(), around.next().unwrap_or_default());
+        let incident = earlier.iter().rev().take_while(|other| other.verdict != HealthVerdict::Ok);
+        let mut paragraphs = Vec::from_iter(later.last().map(|latest| {
+            let (at, verdict) = (utc(latest.unix_ms), latest.verdict.keyword());
+            format!("This message is late. At {at} the verdict was {verdict}.")
+        }));
         if is_own_view {
             paragraphs.push(format!("This is only the view of {node}, which has no quorum."));
         }
         paragraphs.extend(alert.lines.iter().cloned());
-        let mut around = log.alerts().split(|other| other.is_same(alert));
-        let (earlier, later) =
-            (around.next().unwrap_or_default(), around.next().unwrap_or_default());
-        if let Some(latest) = later.last() {
-            let (at, verdict) = (utc(latest.unix_ms), latest.verdict.keyword());
-            paragraphs
-                .insert(0, format!("This message is late. At {at} the verdict was {verdict}."));
-        }
-        let incident = earlier.iter().rev().take_while(|other| other.verdict != HealthVerdict::Ok);
-        let previous = incident.clone().take(3).map(|other| {
-            format!(
-                "Before, at {}: {}: {}",
-                utc(other.unix_ms),
-                other.verdict.keyword(),
-                other.summary
-            )
-        });
-        paragraphs.extend(previous);
-        let firing = labels_of(alert);
+        paragraphs.extend(incident.clone().take(3).map(|other| {
+            let (at, verdict) = (utc(other.unix_ms), other.verdict.keyword());
+            format!("Before, at {at}: {verdict}: {}", other.summary)
+        }));
+        let text = shortened(&paragraphs.join("\n\n"), TEXT_BYTES);
+        let text = format!("{text}\n\nSeen by {node} at {}, in the cluster {site}.", utc(unix_ms));
         // Without a quorum, a member can't know whether the others' alerts have ended.
+        let inherited = incident.clone().find(|other| is_own_view && !other.is_own_view);
+        let mut firing = labels_of(alert);
+        firing.extend(inherited.into_iter().flat_map(|other| labels_of(other)));
         let resolved = incident
             .filter(|other| !is_own_view || (other.is_own_view && other.node == alert.node))
-            .filter_map(|other| labels_of(other));
+            .flat_map(|other| labels_of(other));
         Self {
             cluster,
             node,
             unix_ms,
             is_own_view,
             verdict: Some(alert.verdict),
-            summary: alert.summary.clone(),
-            text: shortened(&paragraphs.join("\n\n"), TEXT_BYTES),
-            resolved: resolved.filter(|labels| Some(labels) != firing.as_ref()).collect(),
-            firing,
+            summary,
+            text: text.trim_start().to_owned(),
+            resolved: resolved.filter(|labels| !firing.contains(labels)).collect(),
+            firing: firing.first().cloned(),
+            also_firing: firing.into_iter().skip(1).collect(),
+            site: site.to_owned(),
+            effect: subject,
+            progress: Progress::default(),
         }
     }
 
     #[must_use]
-    pub fn test(cluster: &str, node: &str, unix_ms: u64) -> Self {
+    pub fn test(cluster: &str, site: &str, node: &str, unix_ms: u64) -> Self {
+        let (resolved, effect, also_firing, progress) = Default::default();
         Self {
             cluster: cluster.to_owned(),
             node: node.to_owned(),
@@ -84,9 +98,13 @@ impl Message {
             verdict: None,
             is_own_view: false,
             summary: format!("alerts from {node} arrive here"),
-            text: format!("Somebody ran `leasehold alert test` in the cluster {cluster}."),
+            text: format!("Somebody ran `leasehold alert test` in the cluster {site}."),
             firing: Some(labels("LeaseholdTest", "info", cluster, Some(node))),
-            resolved: BTreeSet::new(),
+            site: site.to_owned(),
+            resolved,
+            effect,
+            also_firing,
+            progress,
         }
     }
 
@@ -97,17 +115,39 @@ impl Message {
 
     #[must_use]
     pub fn subject(&self) -> String {
-        format!("Leasehold {}: {}", self.state(), self.summary.replace(char::is_control, " "))
+        self.subject_with(&self.summary)
+    }
+
+    /// The subject with another form of the summary, which may quote a check's output.
+    #[must_use]
+    pub fn subject_with(&self, summary: &str) -> String {
+        let semicolon = if self.effect.is_empty() { "" } else { "; " };
+        let subject = format!("Leasehold {}: {}{semicolon}{summary}", self.state(), self.effect);
+        subject.replace(char::is_control, " ")
     }
 }
 
-fn labels_of(alert: &Alert) -> Option<Labels> {
-    let (name, severity) = match alert.verdict {
-        HealthVerdict::Ok => return None,
-        HealthVerdict::Degraded => ("LeaseholdClusterDegraded", "warning"),
-        HealthVerdict::Down => ("LeaseholdClusterDown", "critical"),
+/// Alertmanager gets an alert for each fault, since it tells nobody of a change in the text. Before
+/// format 11 it gets one for all, which any leader can resolve.
+fn labels_of(alert: &Alert) -> Vec<Labels> {
+    let of_verdict = |verdict| {
+        let (name, severity) = match verdict {
+            HealthVerdict::Ok => return None,
+            HealthVerdict::Degraded => ("LeaseholdClusterDegraded", "warning"),
+            HealthVerdict::Down => ("LeaseholdClusterDown", "critical"),
+        };
+        Some(labels(name, severity, &alert.cluster, alert.is_own_view.then_some(&*alert.node)))
     };
-    Some(labels(name, severity, &alert.cluster, alert.is_own_view.then_some(alert.node.as_str())))
+    if alert.subject.is_empty() || alert.verdict == HealthVerdict::Ok {
+        return Vec::from_iter(of_verdict(alert.verdict));
+    }
+    let of_fault = |(key, verdict): (&String, &HealthVerdict)| {
+        let mut labels = of_verdict(*verdict)?;
+        let fault = key.strip_prefix(verdict.keyword()).unwrap_or(key).trim_start();
+        labels.insert("fault".to_owned(), fault.to_owned());
+        Some(labels)
+    };
+    alert.faults.iter().filter_map(of_fault).collect()
 }
 
 fn labels(name: &str, severity: &str, cluster: &str, node: Option<&str>) -> Labels {

@@ -7,20 +7,25 @@
 
 mod candidates;
 mod channel;
+mod compose;
+mod faults;
 mod message;
 mod schedule;
 #[cfg(test)]
 mod tests;
+mod unfinished;
 mod watch;
 
 use leasehold_model::NodeId;
 use leasehold_raft_core::state::{ALERTS, AlertLog, State};
 
 pub use candidates::{Candidate, candidates};
-pub use channel::{Channel, PostFormat, webhook_name};
+pub use channel::{Channel, HAND_OVER_WITHIN, PostFormat, webhook_name};
+pub use compose::site_name;
+pub use faults::Observation;
 pub use message::{Labels, Message};
-pub use schedule::{Attempt, Schedule};
-pub use watch::{FaultWatch, Observation};
+pub use schedule::{Attempt, Progress, Schedule};
+pub use watch::FaultWatch;
 
 /// Whether a member that has a quorum is the sender.
 #[must_use]

@@ -1,10 +1,12 @@
 //! Decides which alert a channel is given next, and when.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{Backoff, BootNanos, HealthVerdict};
 use leasehold_raft_core::state::{Alert, AlertLog};
+use serde::{Deserialize, Serialize};
 
 use super::{Channel, PostFormat};
 
@@ -18,9 +20,29 @@ const RETRY_REFUSED_AFTER: Duration = Duration::from_secs(300);
 const TAKE_OVER_AFTER: Duration = Duration::from_secs(3);
 
 /// Alertmanager ends an alert that is not repeated, by default after five minutes.
-const REPEAT_EVERY: Duration = Duration::from_secs(60);
+const REPEAT_EVERY: Duration = Duration::from_secs(30);
 
 const GIVE_UP_AFTER_MS: u64 = 86_400_000;
+
+/// The time that a receiver gets to reply, at first and after it has missed that.
+const REPLY_WITHIN: [Duration; 2] = [Duration::from_secs(30), Duration::from_secs(120)];
+
+/// What the earlier attempts at one message have found.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Progress {
+    /// How often the receiver has got the message without replying.
+    pub unanswered: usize,
+    /// The recipients of mail who have the message, or whom the relay refuses for good.
+    pub settled_recipients: BTreeSet<String>,
+}
+
+impl Progress {
+    #[must_use]
+    pub fn reply_within(&self) -> Duration {
+        REPLY_WITHIN[self.unanswered.min(REPLY_WITHIN.len() - 1)]
+    }
+}
 
 /// The result of trying a channel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,6 +50,8 @@ pub enum Attempt {
     /// The server has answered, and will answer the same again.
     Refused,
     Failed,
+    /// The receiver has got the message, and may be acting on it, but has not replied.
+    Unanswered,
     Delivered,
 }
 
@@ -36,6 +60,9 @@ pub enum Attempt {
 pub struct Schedule {
     sender_since: Option<BootNanos>,
     has_quorum: bool,
+    is_silenced: bool,
+    /// The alert that is being retried.
+    retried: Option<(Arc<Alert>, Progress)>,
     is_running: bool,
     failures: u32,
     due: BootNanos,
@@ -47,6 +74,11 @@ impl Schedule {
     pub fn handle_role(&mut self, is_sender: bool, has_quorum: bool, now: BootNanos) {
         self.has_quorum = has_quorum;
         self.sender_since = self.sender_since.or(Some(now)).filter(|_| is_sender);
+    }
+
+    /// During a silence, Alertmanager is only reminded of what it has.
+    pub fn handle_silence(&mut self, is_silenced: bool) {
+        self.is_silenced = is_silenced;
     }
 
     /// The cause of the failures may have gone.
@@ -61,7 +93,7 @@ impl Schedule {
         log: &AlertLog,
         now: BootNanos,
         unix_ms: u64,
-    ) -> Option<Arc<Alert>> {
+    ) -> Option<(Arc<Alert>, Progress)> {
         if self.is_running || now.since(self.sender_since?) < TAKE_OVER_AFTER {
             return None;
         }
@@ -69,34 +101,40 @@ impl Schedule {
         if std::mem::replace(&mut self.next_number, log.next_number()) != self.next_number {
             self.retry_now();
         }
-        let waiting = log.alerts().iter().find(|alert| {
+        let is_waiting = |alert: &Alert| {
             alert.undelivered.contains(name) && alert.unix_ms.abs_diff(unix_ms) < GIVE_UP_AFTER_MS
-        });
+        };
+        let waiting = log.alerts().iter().find(|alert| !self.is_silenced && is_waiting(alert));
         let repeats =
             matches!(channel, Channel::Post(PostFormat::Alertmanager, _)) && now >= self.repeat_at;
-        let firing = log.alerts().last().filter(|last| {
-            repeats && last.verdict != HealthVerdict::Ok && last.is_own_view != self.has_quorum
-        });
+        let is_outdated = |alert: &Alert| alert.is_own_view && self.has_quorum;
+        let sent = log.alerts().iter().rfind(|alert| !is_waiting(alert) && !is_outdated(alert));
+        let firing = sent.filter(|last| repeats && last.verdict != HealthVerdict::Ok);
         let alert = waiting.or(firing).filter(|_| now >= self.due)?;
         self.is_running = true;
-        Some(alert.clone())
+        let retried = self.retried.take().filter(|(retried, _)| retried.is_same(alert));
+        Some((alert.clone(), retried.map(|(_, progress)| progress).unwrap_or_default()))
     }
 
-    /// Returns whether the channel is done with `alert`. A refused alert does not hold up a newer.
+    /// Returns whether the channel is done with `alert`. An alert that is refused, or has twice got
+    /// no reply, does not hold up a newer.
     pub fn handle_attempt(
         &mut self,
-        alert: &Alert,
+        (alert, mut progress): (Arc<Alert>, Progress),
         attempt: Attempt,
         log: &AlertLog,
         now: BootNanos,
     ) -> bool {
-        let is_latest = log.alerts().last().is_some_and(|last| last.is_same(alert));
+        progress.unanswered += usize::from(attempt == Attempt::Unanswered);
+        let is_latest = log.alerts().last().is_some_and(|last| last.is_same(&alert));
         let pause = match attempt {
-            Attempt::Failed => Some(RETRY.delay(self.failures)),
+            Attempt::Unanswered if !is_latest && progress.unanswered >= REPLY_WITHIN.len() => None,
+            Attempt::Failed | Attempt::Unanswered => Some(RETRY.delay(self.failures)),
             Attempt::Refused if is_latest => Some(RETRY_REFUSED_AFTER),
             Attempt::Refused | Attempt::Delivered => None,
         };
         self.is_running = false;
+        self.retried = pause.map(|_| (alert, progress));
         self.failures = pause.map_or(0, |_| self.failures.saturating_add(1));
         (self.due, self.repeat_at) =
             (now.after(pause.unwrap_or(RETRY.first)), now.after(REPEAT_EVERY));

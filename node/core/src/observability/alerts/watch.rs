@@ -2,16 +2,19 @@
 //!
 //! A fault is told once it has lasted for the delay. Its end is told once it has stayed away, which
 //! takes longer each time that it returns. So a flapping fault soon just stays told.
+//!
+//! A fault that an operator's unfinished work explains is left out until that work is overdue,
+//! unless it is told already.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold_model::{Alerts, BootNanos, Code, HealthVerdict, Tag};
-use leasehold_raft_core::state::{Alert, AlertLog, State};
+use leasehold_model::{BootNanos, Code, HealthVerdict, Tag};
+use leasehold_raft_core::state::Alert;
 
-use super::Channel;
-use super::message::shortened;
-use crate::observability::cluster_health::{ClusterHealth, ListedCondition};
+use super::compose::Situation;
+use super::faults::{Fault, Faults, Observation, limit_keys};
+use super::unfinished::WorkTimers;
 
 /// The seconds for which a fault must stay away, by how often it began within [`RECENT_MS`].
 const ENDED_AFTER_S: [u64; 6] = [5, 5, 10, 60, 300, 900];
@@ -28,24 +31,6 @@ const SPACING_MS: u64 = 300_000;
 /// counts this many times less.
 const UNSETTLED_DISCOUNT: u32 = 12;
 
-/// Limits on the size of an alert.
-const FAULTS_MAX: usize = 64;
-const LINES_MAX: usize = 10;
-const LINE_BYTES: usize = 1000;
-const SUMMARY_BYTES: usize = 120;
-
-type Faults = BTreeMap<String, HealthVerdict>;
-
-/// What a sender sees.
-pub struct Observation<'a> {
-    pub node: &'a str,
-    pub state: &'a State,
-    /// The recorded alerts, followed by this member's others.
-    pub log: &'a AlertLog,
-    pub health: &'a ClusterHealth,
-    pub unix_ms: u64,
-}
-
 #[derive(Debug, Default)]
 pub struct FaultWatch {
     /// How long each fault has lasted. The time runs back more slowly while the fault is away, so
@@ -53,6 +38,8 @@ pub struct FaultWatch {
     ages: BTreeMap<String, (HealthVerdict, Duration)>,
     /// How long each told fault has been away.
     absences: BTreeMap<String, Duration>,
+    /// `None` unless this member is the sender, and has a quorum.
+    work: Option<WorkTimers>,
     last: Option<BootNanos>,
 }
 
@@ -64,20 +51,20 @@ impl FaultWatch {
     pub fn handle(&mut self, seen: Option<&Observation<'_>>, now: BootNanos) -> Option<Alert> {
         let elapsed = now.since(self.last.replace(now).unwrap_or(now));
         let seen = seen.filter(|seen| !seen.has(Code::LeaderSilent));
-        let mut present = seen.map(Observation::faults).unwrap_or_default();
-        self.ages.retain(|key, (verdict, age)| {
-            if !present.contains_key(key) {
-                *age = age
-                    .saturating_sub(elapsed / if *verdict == HealthVerdict::Down { 8 } else { 2 });
-            }
-            !age.is_zero()
-        });
         let Some(seen) = seen else {
+            self.rewind_absent(&Faults::new(), elapsed);
             self.absences.clear();
+            self.work = None;
             return None;
         };
-        let (told_verdict, told) = seen.told();
-        self.advance(seen, &present, &told, elapsed.min(Self::LONGEST_INTERVAL));
+        let ((told_verdict, told), step) = (seen.told(), elapsed.min(Self::LONGEST_INTERVAL));
+        let (faults, excused) = self.sort_out(seen, &told, step);
+        let mut present = told.clone();
+        present.retain(|key, _| seen.is_hidden_by_reboot(key));
+        present.extend(faults.iter().map(|fault| (fault.key.clone(), fault.verdict)));
+        let worst = present.values().copied().max().unwrap_or(HealthVerdict::Ok);
+        self.rewind_absent(&present, elapsed);
+        self.advance(seen, &present, &told, step);
 
         let is_worse = present.iter().any(|(key, verdict)| {
             self.ages[key].1 >= seen.delay() && (!told.contains_key(key) || *verdict > told_verdict)
@@ -95,17 +82,60 @@ impl FaultWatch {
         if !is_worse && !is_better {
             return None;
         }
-        let mut alert = seen.alert(present);
+        let verdict = present.values().copied().max().unwrap_or(HealthVerdict::Ok);
         // A young fault that replaces a told fault is no recovery.
-        if alert.verdict < told_verdict.min(seen.health.verdict)
+        if verdict < told_verdict.min(worst)
             || seen.state.silence_at(seen.unix_ms).is_some()
-            || (alert.verdict <= told_verdict && seen.is_too_soon())
+            || (verdict <= told_verdict && seen.is_too_soon())
         {
             return None;
         }
         self.ages.retain(|key, _| !self.absences.contains_key(key));
+        let faults = faults.iter().filter(|fault| present.contains_key(&fault.key)).collect();
+        let mut alert = Situation { seen, faults, excused: &excused, told: &told }.alert(present);
         alert.faults.extend(flapping);
         Some(alert)
+    }
+
+    /// Since when each piece of work is unfinished. The caller records that, for the next leader.
+    #[must_use]
+    pub fn unfinished_since(&self) -> Option<&BTreeMap<String, u64>> {
+        self.work.as_ref().map(|work| &work.since_unix_ms)
+    }
+
+    /// The faults that count, and those that unfinished work excuses.
+    fn sort_out<'a>(
+        &mut self,
+        seen: &Observation<'a>,
+        told: &Faults,
+        elapsed: Duration,
+    ) -> (Vec<Fault<'a>>, Vec<Fault<'a>>) {
+        let all = seen.faults();
+        if seen.has(Code::NoQuorum) {
+            self.work = None;
+        } else {
+            let present = all.iter().filter_map(|fault| fault.work.as_ref()).collect();
+            let timers = self.work.get_or_insert_with(|| WorkTimers::resume(seen));
+            timers.advance(seen, &present, elapsed);
+        }
+        let is_overdue = |work: &String| {
+            self.work.as_ref().is_some_and(|timers| timers.is_overdue(work, seen.unix_ms))
+        };
+        let (mut faults, excused): (Vec<_>, Vec<_>) = all.into_iter().partition(|fault| {
+            told.contains_key(&fault.key) || fault.work.as_ref().is_none_or(is_overdue)
+        });
+        limit_keys(&mut faults, told);
+        (faults, excused)
+    }
+
+    fn rewind_absent(&mut self, present: &Faults, elapsed: Duration) {
+        self.ages.retain(|key, (verdict, age)| {
+            if !present.contains_key(key) {
+                *age = age
+                    .saturating_sub(elapsed / if *verdict == HealthVerdict::Down { 8 } else { 2 });
+            }
+            !age.is_zero()
+        });
     }
 
     fn advance(
@@ -131,63 +161,6 @@ impl FaultWatch {
 }
 
 impl Observation<'_> {
-    fn delay(&self) -> Duration {
-        let configured = self.state.config.global.alerts.alert_delay_ms;
-        Duration::from_millis(configured.unwrap_or(Alerts::ALERT_DELAY_MS).into())
-    }
-
-    fn has(&self, code: Code) -> bool {
-        self.health.conditions.iter().any(|found| found.code == code)
-    }
-
-    /// The conditions that count, worst first. Without a quorum, no leader has weighed the member's
-    /// lesser conditions, which may be no faults at all.
-    fn conditions(&self) -> impl Iterator<Item = &ListedCondition> {
-        let has_quorum = !self.has(Code::NoQuorum);
-        self.health.conditions.iter().filter(move |found| match HealthVerdict::of(found.severity) {
-            HealthVerdict::Ok => false,
-            HealthVerdict::Degraded if self.awaits_takeover(found) => false,
-            HealthVerdict::Degraded => {
-                has_quorum || found.code.has(Tag::Uninformed) || found.is_contested_fork()
-            }
-            HealthVerdict::Down => true,
-        })
-    }
-
-    /// Whether the condition concerns only instances that keepalived still serves and reports on.
-    fn awaits_takeover(&self, found: &ListedCondition) -> bool {
-        !found.instances.is_empty()
-            && found
-                .instances
-                .iter()
-                .all(|name| crate::lease::member::awaits_takeover(self.state, name))
-    }
-
-    fn faults(&self) -> Faults {
-        let all = self.conditions().flat_map(|found| {
-            keys(found).into_iter().map(|key| (key, HealthVerdict::of(found.severity)))
-        });
-        let further = (1..self.dead_real_servers())
-            .map(|nth| (format!("further real server {nth}"), HealthVerdict::Degraded));
-        all.chain(further).take(FAULTS_MAX).collect()
-    }
-
-    /// The most that any director finds. A server that stays dead must not hide the next.
-    fn dead_real_servers(&self) -> usize {
-        let mut counts = BTreeMap::new();
-        let dead = self.conditions().filter(|found| found.code == Code::RealServerDown);
-        dead.flat_map(|found| &found.members)
-            .for_each(|member| *counts.entry(member).or_default() += 1);
-        counts.into_values().max().unwrap_or(0)
-    }
-
-    fn told(&self) -> (HealthVerdict, Faults) {
-        let latest = self.log.alerts().last();
-        latest.map_or((HealthVerdict::Ok, Faults::new()), |alert| {
-            (alert.verdict, alert.faults.clone())
-        })
-    }
-
     fn alerts_within(&self, span_ms: u64) -> impl Iterator<Item = &Alert> {
         let all = self.log.alerts().iter().map(AsRef::as_ref);
         all.filter(move |alert: &&Alert| alert.unix_ms.abs_diff(self.unix_ms) < span_ms)
@@ -205,69 +178,5 @@ impl Observation<'_> {
     fn is_too_soon(&self) -> bool {
         self.alerts_within(RECENT_MS).count() >= BURST
             && self.alerts_within(SPACING_MS).next().is_some()
-    }
-
-    /// Where the first instance of a condition is now. A member without a quorum does not know.
-    fn holder_of(&self, found: &ListedCondition) -> Option<String> {
-        let name = found.instances.first().filter(|_| !self.has(Code::NoQuorum))?;
-        let instance = self.state.config.instances.get(name).filter(|own| !own.shared)?;
-        let holder = self.state.leases.get(self.state.groups.get(name)?)?.holder?;
-        let vip = instance.vips().next()?.address;
-        Some(format!("{name} ({vip}) is held by {}.", self.state.name_of(holder)))
-    }
-
-    fn alert(&self, faults: Faults) -> Alert {
-        let verdict = faults.values().copied().max().unwrap_or(HealthVerdict::Ok);
-        let is_told =
-            |found: &&ListedCondition| keys(found).iter().any(|key| faults.contains_key(key));
-        let told: Vec<_> = self.conditions().filter(is_told).collect();
-        let summary = told.first().map_or_else(|| "well again".to_owned(), |first| first.cause());
-        // The headline may count a fault that is too young to be told.
-        let headline = (verdict == self.health.verdict).then(|| self.health.headline.clone());
-        let holder = told.first().and_then(|first| self.holder_of(first));
-        let unproven =
-            self.health.conditions.iter().filter(|own| own.code == Code::DirectorUnproven);
-        let listed = told.iter().copied().chain(unproven).take(LINES_MAX).map(|found| {
-            format!(
-                "{}\nWhat to do: {}",
-                shortened(&found.cause(), LINE_BYTES),
-                shortened(&found.remedy, LINE_BYTES)
-            )
-        });
-        let more = (told.len() > LINES_MAX)
-            .then(|| "`leasehold health` lists the other conditions.".to_owned());
-        Alert {
-            number: self.log.next_number(),
-            first_unknown: self.state.alerts.next_number(),
-            cluster: self.state.cluster.clone(),
-            node: self.node.to_owned(),
-            unix_ms: self.unix_ms,
-            verdict,
-            is_own_view: self.has(Code::NoQuorum),
-            summary: shortened(&summary, SUMMARY_BYTES),
-            lines: headline.into_iter().chain(listed).chain(more).chain(holder).collect(),
-            faults,
-            undelivered: Channel::all(&self.state.config.global.alerts).into_keys().collect(),
-            omits_local_channels: false,
-        }
-    }
-}
-
-/// What makes a fault the same fault. An outage is the same whatever its reason, and a dead real
-/// server whichever directors have noticed it.
-fn keys(found: &ListedCondition) -> Vec<String> {
-    let verdict = HealthVerdict::of(found.severity);
-    let kind = format!("{} {}", verdict.keyword(), found.code.name());
-    if verdict == HealthVerdict::Down && !found.instances.is_empty() {
-        found
-            .instances
-            .iter()
-            .take(FAULTS_MAX / 2)
-            .map(|name| format!("outage of {name}"))
-            .collect()
-    } else if found.members.is_empty() || found.code == Code::RealServerDown {
-        vec![kind]
-    } else {
-        found.members.iter().map(|member| format!("{kind} on {member}")).collect()
     }
 }

@@ -3,7 +3,8 @@
 
 mod absences;
 mod flapping;
-mod own_report;
+mod member_view;
+pub(crate) mod own_report;
 mod secrets;
 mod survey;
 pub(crate) mod tracked_items;
@@ -19,7 +20,7 @@ use super::margin::UnprovenMargin;
 pub use absences::is_joining;
 pub use flapping::flapping;
 pub use leasehold_model::HealthVerdict;
-pub use own_report::list_own_report;
+pub use member_view::MemberView;
 pub(crate) use survey::survey;
 
 /// The maximum number of conditions in a list, apart from the first of each code.
@@ -36,6 +37,11 @@ pub struct ListedCondition {
     pub remedy: String,
     pub severity: Severity,
     pub since_unix_ms: Option<u64>,
+    /// These two are those of the [`Condition`]. Only the member that made the list knows them.
+    #[serde(skip)]
+    pub subject: String,
+    #[serde(skip)]
+    pub is_expected: bool,
 }
 
 impl ListedCondition {
@@ -75,14 +81,14 @@ fn first_and_count(names: &BTreeSet<String>) -> Option<String> {
 /// Collects conditions, and merges those that read the same.
 #[derive(Debug, Default)]
 pub struct Collector<'a> {
-    /// The instances and the earliest start of each condition, by the member that has it.
-    found: BTreeMap<(Kind, Option<&'a str>), Extent<'a>>,
+    /// The instances, the earliest start and the subject of each condition, by the member that has it.
+    found: BTreeMap<(Kind, Option<&'a str>), Extent<&'a str>>,
 }
 
-type Extent<'a> = (BTreeSet<&'a str>, Option<u64>);
+type Extent<Name> = (BTreeSet<Name>, Option<u64>, String);
 
-/// The last two are the reason and the remedy.
-type Kind = (Reverse<Severity>, Code, String, Option<String>);
+/// The last three are the reason, the remedy, and whether the condition is expected.
+type Kind = (Reverse<Severity>, Code, String, Option<String>, bool);
 
 impl<'a> Collector<'a> {
     pub fn add(
@@ -99,27 +105,28 @@ impl<'a> Collector<'a> {
         &mut self,
         member: Option<&'a str>,
         instances: impl IntoIterator<Item = &'a str>,
-        Condition { severity, code, reason, remedy, .. }: Condition,
+        Condition { severity, code, subject, reason, remedy, is_expected, .. }: Condition,
         since_unix_ms: Option<u64>,
     ) {
-        let entry =
-            self.found.entry(((Reverse(severity), code, reason, remedy), member)).or_default();
+        let kind = (Reverse(severity), code, reason, remedy, is_expected);
+        let entry = self.found.entry((kind, member)).or_default();
         entry.0.extend(instances);
-        entry.1 = earlier(entry.1, since_unix_ms);
+        (entry.1, entry.2) = (earlier(entry.1, since_unix_ms), subject);
     }
 
     /// The conditions, worst first.
     #[must_use]
     pub fn into_list(self) -> Vec<ListedCondition> {
-        let mut merged: BTreeMap<_, (BTreeSet<String>, Option<u64>)> = BTreeMap::new();
-        for ((kind, member), (instances, since)) in self.found {
+        let mut merged: BTreeMap<_, Extent<String>> = BTreeMap::new();
+        for ((kind, member), (instances, since, subject)) in self.found {
             let entry = merged.entry((kind, instances)).or_default();
             entry.0.extend(member.map(str::to_owned));
-            entry.1 = earlier(entry.1, since);
+            (entry.1, entry.2) = (earlier(entry.1, since), subject);
         }
         let mut codes = BTreeSet::new();
-        let listed = merged.into_iter().enumerate().filter_map(|(nth, (key, (members, since)))| {
-            let ((Reverse(severity), code, reason, remedy), instances) = key;
+        let listed = merged.into_iter().enumerate().filter_map(|(nth, (key, extent))| {
+            let ((Reverse(severity), code, reason, remedy, is_expected), instances) = key;
+            let (members, since_unix_ms, subject) = extent;
             (codes.insert(code) || nth < CONDITIONS_MAX).then(|| ListedCondition {
                 code,
                 severity,
@@ -127,7 +134,9 @@ impl<'a> Collector<'a> {
                 instances: instances.into_iter().map(str::to_owned).collect(),
                 reason,
                 remedy: remedy.unwrap_or_else(|| code.remedy().to_owned()),
-                since_unix_ms: since,
+                since_unix_ms,
+                subject,
+                is_expected,
             })
         });
         listed.collect()
@@ -194,8 +203,9 @@ impl ClusterHealth {
         if is_down(&conditions, Code::ForkLost) {
             conditions
                 .retain(|condition| [Code::ForkLost, Code::NoQuorum].contains(&condition.code));
-            // Of the ways out, only `overrule` needs the quorum.
-            let may_overrule = conditions.iter().any(|found| found.remedy.contains("overrule"));
+            // Of the ways out, only `overrule` needs the quorum. It takes the id of the fork,
+            // which is the subject of the loss.
+            let may_overrule = conditions.iter().any(|found| !found.subject.is_empty());
             for found in conditions.iter_mut().filter(|found| found.code == Code::NoQuorum) {
                 found.remedy = match may_overrule {
                     true => format!("only if you want to overrule, {}", found.remedy),
@@ -301,14 +311,13 @@ mod tests {
 
     #[test]
     fn a_side_that_has_lost_is_told_to_restore_its_quorum_only_to_overrule() {
-        for (way_out, expected) in [
-            ("rejoin", "resolve the fork first"),
-            ("rejoin or overrule", "only if you want to overrule, start"),
-        ] {
-            let mut found = Collector::default();
-            for (code, remedy) in [(Code::NoQuorum, "start"), (Code::ForkLost, way_out)] {
-                found.add(Some("ds1"), [], Condition::new(code, "").with_remedy(remedy));
-            }
+        for (fork, expected) in
+            [("", "resolve the fork first"), ("7f", "only if you want to overrule, start")]
+        {
+            let (mut found, way_out) = (Collector::default(), "rejoin");
+            let loss = Condition::new(Code::ForkLost, "").about(fork).with_remedy(way_out);
+            found.add(Some("ds1"), [], loss);
+            found.add(Some("ds1"), [], Condition::new(Code::NoQuorum, "").with_remedy("start"));
             let listed = ClusterHealth::new(found.into_list(), None, 1).conditions;
             let remedies = BTreeSet::from_iter(listed.iter().map(|found| &*found.remedy));
             assert_eq!(remedies, [way_out, expected].into());

@@ -11,8 +11,7 @@ use super::{Collector, ListedCondition};
 use crate::placement::{Comparison, Director, Lag, PlacementSlot};
 
 /// `served` has the groups that the member serves. The leader's rules decide whether they are down.
-#[must_use]
-pub fn list_own_report(
+pub(crate) fn list_own_report(
     state: &State,
     (node, name): (NodeId, &str),
     report: &MemberReport,

@@ -4,15 +4,15 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{
-    Code, Condition, Config, ConnectivityFault, MemberReport, NodeId, RealName, Role, Severity,
-    Tag, VirtualServer,
+    Code, Condition, ConnectivityFault, MemberReport, NodeId, RealName, Role, Severity, Tag,
+    VirtualServer,
 };
-use leasehold_raft_core::state::State;
+use leasehold_raft_core::state::{State, UNFINISHED_WORK};
 
 use super::tracked_items::{GroupItems, Meaning};
 use super::{Collector, LeaderFindings};
 use crate::observability::margin::{DirectorMargin, Loss, Takeover, missed_voter};
-use crate::observability::real_servers::UNPROVEN;
+use crate::observability::real_servers::{UNPROVEN, may_be_down};
 use crate::placement::{
     Candidacy, Clients, Director, Foreign, Lag, PlacementSlot, member_conditions,
 };
@@ -104,7 +104,7 @@ fn add_members<'a>(
         let counts = |server: &VirtualServer| {
             (!server.ha_suspend || holds(server)) && !never_served.contains(&server.key())
         };
-        let real = director.report.into_iter().flat_map(|own| real_servers(config, own, &counts));
+        let real = director.report.into_iter().flat_map(|own| real_servers(state, own, &counts));
         for condition in of_member(director).chain(real) {
             found.add(Some(director.name), [], condition);
         }
@@ -164,21 +164,26 @@ fn of_member(director: &Director<'_>) -> impl Iterator<Item = Condition> {
 }
 
 fn real_servers(
-    config: &Config,
+    state: &State,
     report: &MemberReport,
     counts: &dyn Fn(&VirtualServer) -> bool,
 ) -> Vec<Condition> {
     let Some(down) = &report.down else { return Vec::new() };
     let is_checked =
-        |name: &RealName| config.real_server(name).is_some_and(|(server, _)| counts(server));
+        |name: &RealName| state.config.real_server(name).is_some_and(|(server, _)| counts(server));
     let named = down.named.iter().filter(|(name, _)| is_checked(name)).map(|(name, why)| {
         let text =
             format!("real server {} of {} is down: {why}", name.address, name.virtual_server());
         let severity = if why == UNPROVEN { Severity::Notice } else { Severity::Warning };
-        Condition::new(Code::RealServerDown, text).with_severity(severity)
+        let condition = Condition::new(Code::RealServerDown, text).with_severity(severity);
+        condition.about(name.to_string()).expected_if(may_be_down(state, name))
     });
     let more = (down.unnamed > 0).then(|| format!("{} more real servers are down", down.unnamed));
-    named.chain(more.map(|why| Condition::new(Code::RealServerDown, why))).collect()
+    // A director names first those that should be up. During an upgrade it may not.
+    let are_expected = state.common_format() >= UNFINISHED_WORK
+        && down.named.keys().any(|name| may_be_down(state, name));
+    let more = more.map(|why| Condition::new(Code::RealServerDown, why).expected_if(are_expected));
+    named.chain(more).collect()
 }
 
 /// The director's conditions for one group, each with the severity that it has for the cluster.

@@ -1,6 +1,7 @@
 //! The outages that this director has just ended, until they are records for the journal.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use leasehold_model::{BootNanos, Epoch, GroupId};
 use leasehold_raft_core::state::{
@@ -24,6 +25,8 @@ pub(super) struct EndedOutage {
     pub(super) epoch: Epoch,
     /// The best precision that the record can have, however well `start` is known.
     pub(super) limit: Precision,
+    /// For how long clients are known to have failed before `start`.
+    pub(super) earlier: Duration,
 }
 
 /// The event that gets an outage.
@@ -101,7 +104,7 @@ impl EndedOutages {
                 }
                 (true | false, false) => continue,
             };
-            let Outage { ms, precision } = ended.start.outage_until(ended.end);
+            let Outage { ms, precision } = ended.start.outage_until(ended.end.after(ended.earlier));
             all.push((target, Outage { ms, precision: precision.min(ended.limit) }, name));
         }
         all.sort_unstable();

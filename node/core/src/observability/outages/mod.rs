@@ -20,6 +20,7 @@ use leasehold_model::{AttachmentStatus, BootNanos, Cause, Epoch, GroupId};
 use leasehold_raft_core::state::{Lease, Precision, State};
 
 use crate::lease::member::OpenLeases;
+use crate::placement::timers::{CLIENT_FAILURES, CLIENT_ROUND};
 use ended::EndedOutage;
 pub use ended::EndedOutages;
 pub use sighting::{Sighting, Sightings, boot_ms, shifted};
@@ -303,13 +304,17 @@ impl OutageWatch {
         let end = times.ready.get(&group).copied().unwrap_or(now);
         history.tenure = Some(Tenure { epoch, holder: self.own, since: end });
         let limit = if is_attached.is_some() { Precision::About } else { Precision::Exact };
-        let mut ended = EndedOutage { start: history.last, end, epoch, limit };
+        let (start, earlier) = (history.last, Duration::ZERO);
+        let mut ended = EndedOutage { start, end, epoch, limit, earlier };
         if history.last.epoch == epoch {
             return Some(ended);
         }
         // Clients may have been refused before the fault was found.
         if matches!(lease.cause, Cause::Unserviceable | Cause::ClientCheckFailed) {
             ended.limit = Precision::AtLeast;
+        }
+        if lease.cause == Cause::ClientCheckFailed {
+            ended.earlier = CLIENT_ROUND * (CLIENT_FAILURES - 1);
         }
         // A router outside the cluster has served since the last lease, until an unknown time.
         if lease.cause == Cause::Yielded {

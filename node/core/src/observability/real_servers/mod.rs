@@ -7,10 +7,19 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use leasehold_model::{Config, Down, RealName};
+use leasehold_raft_core::state::State;
 use serde::Serialize;
 
 /// The reason that every version reports for a real server that waits for its first results.
 pub const UNPROVEN: &str = "no health check has passed yet";
+
+/// Whether an operator has taken the real server out of service, or has yet to put it in.
+#[must_use]
+pub fn may_be_down(state: &State, name: &RealName) -> bool {
+    let real = state.config.real_server(name);
+    state.unfinished.new_servers.contains(&name.server())
+        || real.is_some_and(|(_, real)| real.is_out_of_service(state.overrides.get(name)))
+}
 
 /// A director and its report of failed real servers.
 #[derive(Clone, Debug)]

@@ -4,7 +4,8 @@ use leasehold_model::{Down, Severity, Since};
 use serde_json::json;
 
 use super::*;
-use crate::observability::cluster_health::{ClusterHealth, ListedCondition, list_own_report};
+use crate::observability::cluster_health::own_report::list_own_report;
+use crate::observability::cluster_health::{ClusterHealth, ListedCondition};
 
 /// ds1 holds the group, and all three directors have checked revision 2.
 pub(super) fn serving() -> World {

@@ -20,7 +20,9 @@ pub fn loss_condition(
     state: &State,
     closed: &BTreeSet<GroupId>,
 ) -> Option<Condition> {
-    let loss = Condition::new(Code::ForkLost, forks.loss()?.describe_loss());
+    let verdict = forks.loss()?;
+    let fork = verdict.id().map(|id| id.to_string()).unwrap_or_default();
+    let loss = Condition::new(Code::ForkLost, verdict.describe_loss()).about(fork);
     let closes_all = state.units().all(|(_, group, _)| closed.contains(&group));
     Some(if closes_all { loss } else { loss.with_severity(Severity::Warning) })
 }

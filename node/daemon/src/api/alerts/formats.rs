@@ -12,6 +12,9 @@ use crate::member::delivery::Post;
 
 const KIND: &str = "CLUSTER";
 
+/// Discord refuses a longer message. It counts UTF-16 units, which are never more than the bytes.
+const CHAT_BYTES_MAX: usize = 2000;
+
 pub(super) fn post(format: PostFormat, message: &Message) -> Post {
     match format {
         PostFormat::Webhook => webhook(message),
@@ -29,10 +32,12 @@ pub(super) fn environment(message: &Message) -> Vec<(String, String)> {
     let all = [
         ("KIND", KIND),
         ("STATE", message.state()),
+        ("SUBJECT", &message.subject()),
         ("CAUSE", &message.summary),
         ("TEXT", &message.text),
         ("NODE", &message.node),
         ("CLUSTER", &message.cluster),
+        ("CLUSTER_NAME", &message.site),
     ];
     all.map(|(name, value)| (format!("LEASEHOLD_{name}"), value.replace('\0', ""))).into()
 }
@@ -42,16 +47,23 @@ fn webhook(message: &Message) -> Post {
     let body = json!({
         "cluster": cluster, "node": node, "kind": KIND, "state": message.state(),
         "cause": summary, "text": text, "own_view": is_own_view, "unix_ms": unix_ms,
+        "cluster_name": message.site, "subject": message.subject(),
     });
     Post::json(body.to_string())
 }
 
-/// See <https://api.slack.com/messaging/webhooks>. Without the escapes, a script's output could
-/// mention a whole channel.
+/// See <https://api.slack.com/messaging/webhooks>. A check's output must neither mention a channel
+/// nor make a link. Slack needs the escapes for that, and Mattermost and Discord need it to be code.
 fn slack(message: &Message) -> Post {
-    let text = format!("*{}*\n{}", message.subject(), message.text);
-    let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
-    Post::json(json!({ "text": text }).to_string())
+    let escaped = |text: &str| text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
+    let subject = message.subject_with(&format!("`{}`", message.summary.replace('`', "'")));
+    let mut text = escaped(&format!("*{subject}*\n```\n{}", message.text.replace("``", "''")));
+    let (end, ellipsis) = ("\n```", "...");
+    if text.len() + end.len() > CHAT_BYTES_MAX {
+        text.truncate(text.floor_char_boundary(CHAT_BYTES_MAX - end.len() - ellipsis.len()));
+        text += ellipsis;
+    }
+    Post::json(json!({ "text": text + end }).to_string())
 }
 
 /// See <https://docs.ntfy.sh/publish/>.
@@ -72,16 +84,44 @@ fn ntfy(message: &Message) -> Post {
 
 /// See <https://prometheus.io/docs/alerting/latest/alerts_api/>.
 fn alertmanager(message: &Message) -> Post {
-    let annotations = json!({ "summary": message.subject(), "description": message.text });
-    let firing =
-        message.firing.iter().map(|labels| json!({ "labels": labels, "annotations": annotations }));
+    let annotations = json!({
+        "summary": message.subject(), "description": message.text, "cluster_name": message.site,
+    });
+    let firing = message.firing.iter().chain(&message.also_firing);
+    let firing = firing.map(|labels| json!({ "labels": labels, "annotations": annotations }));
     // Not the message's own time, because a late alert starts when it arrives.
     let now = humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(unix_ms()));
-    let resolved = message.resolved.iter().map(
-        |labels| json!({ "labels": labels, "annotations": annotations, "endsAt": now.to_string() }),
-    );
+    let resolved = message.resolved.iter().map(|labels| {
+        // While other faults last, the message is about those.
+        let annotations = match labels.get("fault").filter(|_| message.firing.is_some()) {
+            Some(fault) => {
+                &json!({ "summary": format!("ended: {fault}"), "cluster_name": message.site })
+            }
+            None => &annotations,
+        };
+        json!({ "labels": labels, "annotations": annotations, "endsAt": now.to_string() })
+    });
     Post {
         path: "/api/v2/alerts",
         ..Post::json(Value::from_iter(firing.chain(resolved)).to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_output_of_a_check_stays_code_in_a_chat_and_fits_it() {
+        for repeats in [1, 500] {
+            let output = "```\n@all <!here> [a](b) ```` \u{fc}".repeat(repeats);
+            let (summary, text) = ("` @all\n[a](b)".to_owned(), output);
+            let message = Message { summary, text, ..Message::test("id", "shop", "ds1", 0) };
+            let body: Value = serde_json::from_str(&slack(&message).body).unwrap();
+            let text = body["text"].as_str().unwrap();
+            let parts = Vec::from_iter(text.split("```"));
+            assert_eq!((parts[0], parts[2]), ("*Leasehold TEST: `' @all [a](b)`*\n", ""));
+            assert!(parts.len() == 3 && text.len() <= 2000 && !text.contains('<'), "{text}");
+        }
     }
 }

@@ -5,9 +5,7 @@ use std::sync::Arc;
 use anyhow::{Context, anyhow, ensure};
 use futures::future::join_all;
 use leasehold_model::{Global, NodeId};
-use leasehold_node_core::observability::alerts::{
-    Attempt, Candidate, Channel, Message, candidates,
-};
+use leasehold_node_core::observability::alerts::{Channel, Message, site_name};
 use leasehold_proto::control::{AlertResult, SendAlertRequest};
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::state::Member;
@@ -21,7 +19,7 @@ use super::formats;
 use crate::api::peers::Peers;
 use crate::api::status::view::View;
 use crate::director::notify::Sink;
-use crate::member::delivery::{Delivery, Mail, Refused};
+use crate::member::delivery::{Delivery, Mail, PartlySent, Refused, Unanswered};
 use crate::support::script::{self, Ended, Job};
 
 /// Limits the threads that can hang while they start `alert_script`.
@@ -47,7 +45,8 @@ impl AlertSender {
             for (name, channel) in
                 channels.iter().filter(|(_, channel)| channel.is_usable_by(member))
             {
-                let message = Message::test(&state.cluster, &member.name, unix_ms());
+                let message =
+                    Message::test(&state.cluster, &site_name(&state), &member.name, unix_ms());
                 tests.push(async move {
                     self.send_from(*node, member, (name, channel), &message).await
                 });
@@ -60,31 +59,7 @@ impl AlertSender {
         to_result(&self.view.name, channel, self.send_here(channel, message).await)
     }
 
-    /// Tries this member, and then the others in turn, since the fault may be this member's uplink.
-    pub(super) async fn send_from_any_member(
-        &self,
-        name: &str,
-        channel: &Channel,
-        message: &Message,
-    ) -> Attempt {
-        let presence = self.view.presence();
-        let may_be_up = |node, member: &Member| presence.is_up(node, member) != Some(false);
-        let has_quorum = presence.no_quorum.is_none();
-        let all = candidates(&presence.state, self.view.node, channel, has_quorum, may_be_up);
-        let mut attempt = Attempt::Refused;
-        for Candidate { node, member, on_failure } in all {
-            let result = self.send_from(node, member, (name, channel), message).await;
-            if result.error.is_none() {
-                return Attempt::Delivered;
-            }
-            if !result.refused {
-                attempt = attempt.max(on_failure);
-            }
-        }
-        attempt
-    }
-
-    async fn send_from(
+    pub(super) async fn send_from(
         &self,
         node: NodeId,
         member: &Member,
@@ -104,7 +79,8 @@ impl AlertSender {
                 .connect(node, &member.address)
                 .await
                 .context("the member does not answer")?;
-            let limit = channel.time_limit(&self.view.state().config.global.alerts);
+            let limit =
+                channel.time_limit(&self.view.state().config.global.alerts, &message.progress);
             let reply = timeout(limit * 2, peer.send_alert(request)).await?;
             reply.map(Response::into_inner).map_err(|status| {
                 let is_old = matches!(status.code(), Code::Unimplemented | Code::PermissionDenied);
@@ -119,7 +95,7 @@ impl AlertSender {
         let channel = Channel::all(&global.alerts).remove(name);
         let channel = channel.filter(|channel| self.view.is_director || !channel.needs_director());
         let channel = channel.context("this member has no such channel")?;
-        let limit = channel.time_limit(&global.alerts);
+        let limit = channel.time_limit(&global.alerts, &message.progress);
         let result = timeout(limit, self.transmit(&channel, message, global)).await;
         let result = result.unwrap_or_else(|_| Err(anyhow!("no result within {limit:?}")));
         let failures = self.delivery.record(&global.alerts, name, &result);
@@ -141,10 +117,11 @@ impl AlertSender {
         match channel {
             Channel::Mail => {
                 let mail = Mail::new(&message.subject(), &message.text, &message.node, global)?;
-                self.delivery.mail(&mail.urgent()).await
+                self.delivery.mail(&mail.urgent(&message.progress)).await
             }
             Channel::Post(format, url) => {
-                self.delivery.post(url, formats::post(*format, message)).await
+                let post = formats::post(*format, message);
+                self.delivery.post(url, post, message.progress.reply_within()).await
             }
             Channel::Script(script) => {
                 let job = Job::notifying(script, &global.alerts, formats::environment(message))?;
@@ -172,10 +149,13 @@ fn sink(channel: &Channel) -> Sink {
 }
 
 fn to_result(node: &str, channel: &str, result: anyhow::Result<()>) -> AlertResult {
+    let partly_sent = result.as_ref().err().and_then(anyhow::Error::downcast_ref::<PartlySent>);
     AlertResult {
         node: node.to_owned(),
         channel: channel.to_owned(),
         refused: result.as_ref().is_err_and(anyhow::Error::is::<Refused>),
+        unanswered: result.as_ref().is_err_and(anyhow::Error::is::<Unanswered>),
+        settled_recipients: partly_sent.iter().flat_map(|sent| sent.settled.clone()).collect(),
         error: result.err().map(|error| format!("{error:#}")),
     }
 }

@@ -3,13 +3,13 @@
 use std::path::Path;
 use std::time::Duration;
 
+use leasehold_node_core::observability::presence::Presence;
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::latency::{APPLY, BOUNDS_US, COMMIT};
 use leasehold_raft::node::RaftNode;
 
 use super::Sources;
 use super::exposition::Exposition;
-use crate::api::status::presence::Presence;
 use crate::member::datagrams;
 
 pub(super) fn write(out: &mut Exposition, sources: &Sources, presence: &Presence) {

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{Cause, GroupId};
+use leasehold_node_core::observability::presence::Presence;
 use leasehold_node_core::placement::effective;
 use leasehold_raft::state::{Lease, OUTAGE_BUCKETS_MS, Outage, Totals};
 
 use super::exposition::Exposition;
-use crate::api::status::presence::Presence;
 use crate::api::status::view::View;
 use crate::director::vrrp::VrrpView;
 

@@ -1,184 +1,52 @@
-//! The cluster's health as this member sees it: the leader's findings, and what only it knows.
+//! Gathers what the cluster's health is computed from on this member.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use leasehold_model::{Code, Condition, ForeignMaster, Severity};
-use leasehold_node_core::changes::migration;
-use leasehold_node_core::lease::leader::{PlacementInput, Reports};
-use leasehold_node_core::observability::cluster_health::{
-    ClusterHealth, Collector, ListedCondition, flapping, list_own_report,
-};
+use leasehold_node_core::observability::cluster_health::{ClusterHealth, MemberView};
 use leasehold_node_core::observability::events::NoQuorum;
-use leasehold_node_core::observability::expired_witness;
+use leasehold_node_core::observability::presence::Presence;
 use leasehold_node_core::placement::FailoverPreview;
-use leasehold_node_core::placement::timers::JOINS_WITHIN;
-use leasehold_node_core::quorum::forks::loss_condition;
-use leasehold_node_core::quorum::votes;
+use leasehold_node_lease::view;
 use leasehold_raft::clock::unix_ms;
 
-use super::presence::Presence;
 use super::view::View;
 use crate::support::utc::utc;
 
 impl View {
+    pub(crate) fn presence(&self) -> Presence {
+        let liveness = self.liveness.borrow().clone();
+        view::presence(&self.raft, &self.governor, self.no_quorum(), liveness)
+    }
+
+    pub(crate) fn no_quorum(&self) -> Option<NoQuorum> {
+        let lost = self.no_quorum.borrow().clone();
+        lost.filter(|_| !self.raft.has_working_leader())
+    }
+
     pub(crate) fn cluster_health(
         &self,
         presence: &Presence,
         preview: Option<&FailoverPreview>,
     ) -> ClusterHealth {
-        let findings = preview.and_then(|preview| preview.findings.clone());
-        let mut findings = findings.map(|found| found.with_absences(&presence.state, unix_ms()));
         let (expiry, now) = (self.identity.expiry(), SystemTime::now());
-        if let Some(found) = findings.as_mut().filter(|_| expiry.ca < now) {
-            expired_witness::add_advice(&mut found.conditions, &presence.state);
-        }
-        let mut own = if findings.is_none() { self.own_conditions(presence) } else { Vec::new() };
-        let mut found = Collector::default();
-        // Just after a start or an election, no report has the loss that the log has.
-        let of_leader = findings.iter().flat_map(|all| &all.conditions);
-        if own.iter().chain(of_leader).all(|listed| listed.code != Code::ForkLost)
-            && let Some(loss) =
-                loss_condition(&presence.state.known_forks(), &presence.state, &presence.closed)
-        {
-            found.add(Some(&self.name), [], loss);
-        }
-        let mut isolation = self.isolation(presence, findings.is_some());
-        if !self.is_director && expiry.node < now {
-            isolation = Some(expired_witness::own_condition(isolation));
-        }
-        if let Some(condition) = isolation {
-            let since = presence.no_quorum.as_ref().map(|lost| lost.since_unix_ms);
-            found.add_since(Some(&self.name), [], condition, since);
-        }
-        if let Some(silence) = presence.state.silence_at(unix_ms()) {
-            let (until, author) = (utc(silence.until_unix_ms), &silence.author);
-            let why = format!("alerts are silenced until {until} by {author}: {}", silence.message);
-            found.add(None, [], Condition::new(Code::AlertsSilenced, why));
-        }
-        if let Some(pause) = &presence.state.pause {
-            let (until, author, message) =
-                (utc(pause.until_unix_ms), &pause.author, &pause.message);
-            let colon = if message.is_empty() { "" } else { ": " };
-            let why = format!("moves are paused until {until} by {author}{colon}{message}");
-            found.add(None, [], Condition::new(Code::Paused, why));
-        }
-        if let Some(unconfirmed) = &presence.state.unconfirmed {
-            let (revision, until) = (presence.state.revision, utc(unconfirmed.until_unix_ms));
-            let why =
-                format!("revision {revision} is not confirmed, and is rolled back at {until}");
-            found.add(None, [], Condition::new(Code::UnconfirmedChange, why));
-        }
-        let ttl = presence.state.timing(self.raft.timing()).ttl;
-        for (instance, notice) in flapping(&presence.state, ttl, unix_ms()) {
-            found.add(None, [instance], notice);
-        }
-        let has_arbiter = self.arbiter.as_ref().is_some_and(|setting| setting.borrow().is_some());
-        for notice in votes::risk(&presence.state, has_arbiter)
-            .into_iter()
-            .chain(migration::condition(&presence.state))
-        {
-            found.add(None, [], notice);
-        }
-        if presence.no_quorum.is_none() || presence.liveness.has_quorum {
-            add_unserved(&mut found, presence, preview);
-        }
-        own.extend(found.into_list());
-        ClusterHealth::new(own, findings.as_ref(), presence.state.config.instances.len())
-    }
-
-    fn own_conditions(&self, presence: &Presence) -> Vec<ListedCondition> {
-        let (state, no_reports) = (&presence.state, Reports::default());
-        // Otherwise the leases that the log gives to this member may have moved.
-        let renews = presence.liveness.has_quorum && state.has_start(self.node, self.incarnation);
-        let units = renews.then(|| state.units()).into_iter().flatten();
-        let served = units.filter(|(_, group, lease)| {
-            lease.holder == Some(self.node) && presence.is_served(*group, lease)
-        });
-        let served = PlacementInput::new(state, &no_reports, |_, _| false).slots_of(served);
-        let report = self.own_report.borrow().clone();
-        list_own_report(state, (self.node, &self.name), &report, &served)
-    }
-
-    /// Why this member does not know the whole truth, if it does not.
-    fn isolation(&self, presence: &Presence, has_findings: bool) -> Option<Condition> {
         let leadership = self.raft.leadership().borrow().clone();
-        if *self.raft.removed().borrow() {
-            let why = "this node was removed from the cluster, and shows its last known state";
-            return Some(Condition::new(Code::Removed, why));
-        }
-        if let Some(lost) = &presence.no_quorum {
-            return Some(no_quorum(lost, presence));
-        }
-        let is_member = presence.state.members.contains_key(&self.node);
-        // The incarnation is the time of the daemon's start, in microseconds.
-        let uptime = Duration::from_millis(unix_ms().abs_diff(self.incarnation / 1000));
-        if !is_member && uptime < JOINS_WITHIN {
-            let joining = Condition::new(Code::MemberJoining, "it does not know the cluster yet");
-            return Some(
-                joining.with_remedy("wait a few seconds").with_severity(Severity::Warning),
-            );
-        }
-        if !is_member || self.is_unreached(&leadership) {
-            let listening = self.address.listening().borrow().clone();
-            let at = listening.first().map(ToString::to_string).unwrap_or_default();
-            let why = format!("the leader can't reach this node at {at}, so it gets no VIP");
-            return Some(Condition::new(Code::NotReached, why));
-        }
-        // `no_quorum` follows only after an election would have ended.
-        let has_lapsed = !presence.liveness.has_quorum
-            && presence.state.renews_with_voters()
-            && presence.state.has_start(self.node, self.incarnation)
-            && !presence.state.held_by(self.node).is_empty();
-        if has_lapsed && !has_findings {
-            let why = "its renewals reach no majority, so it has stopped serving its VIPs";
-            let lapsed = Condition::new(Code::LeaderSilent, why).with_severity(Severity::Down);
-            return Some(lapsed.with_remedy("check its network, and ask another member"));
-        }
-        let why = "the other members' conditions are unknown: the leader is being elected, is slow \
-                   or runs an older version";
-        (!has_findings).then(|| Condition::new(Code::LeaderSilent, why))
-    }
-}
-
-fn no_quorum(lost: &NoQuorum, presence: &Presence) -> Condition {
-    let (severity, effect) = match (presence.liveness.has_quorum, presence.others_may_serve()) {
-        (true, _) => (
-            Severity::Warning,
-            "Renewals still reach a majority. Holders keep their VIPs, but no VIP can move",
-        ),
-        (false, true) => (
-            Severity::Down,
-            "This member holds no VIP, and can't tell whether the others have a quorum and serve",
-        ),
-        (false, false) => (Severity::Down, "No VIP is served"),
-    };
-    let (since, voters) = (utc(lost.since_unix_ms), &lost.voters);
-    let why = format!("no quorum since {since}: {voters}. {effect}");
-    Condition::new(Code::NoQuorum, why).with_remedy(voters.remedy()).with_severity(severity)
-}
-
-fn add_unserved<'a>(
-    found: &mut Collector<'a>,
-    presence: &'a Presence,
-    preview: Option<&FailoverPreview>,
-) {
-    let prospects = preview.map(FailoverPreview::by_group).unwrap_or_default();
-    let listed = preview.and_then(|preview| preview.findings.as_ref());
-    let listed = || listed.iter().flat_map(|findings| &findings.conditions);
-    for (name, group, instance, lease) in presence.instances() {
-        // Each director's obstacle is a condition of its own.
-        let is_brief = listed().next().is_some();
-        let Some(why) = presence.unserved(group, lease, prospects.get(&group).copied(), is_brief)
-        else {
-            continue;
+        let address = self.address.listening().borrow().first().map(ToString::to_string);
+        let is_removed = *self.raft.removed().borrow();
+        let member = MemberView {
+            name: &self.name,
+            incarnation: self.incarnation,
+            presence,
+            own_report: &|| self.own_report.borrow().clone(),
+            address: address.unwrap_or_default(),
+            is_removed,
+            is_unreached: self.is_unreached(&leadership),
+            has_arbiter: self.arbiter.as_ref().is_some_and(|setting| setting.borrow().is_some()),
+            is_ca_expired: expiry.ca < now,
+            is_expired_witness: !self.is_director && expiry.node < now,
+            ttl: presence.state.timing(self.raft.timing()).ttl,
+            unix_ms: unix_ms(),
+            utc,
         };
-        // During a migration, the router that this instance yields to serves its clients.
-        let is_yielded = instance.adverts.foreign_master == ForeignMaster::Yield
-            && listed()
-                .any(|other| other.code == Code::ForeignMaster && other.instances.contains(name));
-        let condition = Condition::new(Code::InstanceUnserved, format!("nobody holds it: {why}"));
-        let severity = if is_yielded { Severity::Warning } else { condition.severity };
-        let since = lease.holder.is_none().then_some(lease.since_unix_ms);
-        found.add_since(None, [name], condition.with_severity(severity), since);
+        member.health(preview)
     }
 }

@@ -3,12 +3,11 @@
 
 mod checks;
 mod explain;
-pub(super) mod failover_preview;
+mod failover_preview;
 mod health;
 pub mod host_report;
 pub(super) mod kernel_table;
 mod outages;
-pub(crate) mod presence;
 pub(crate) mod state_dump;
 pub(crate) mod view;
 pub(crate) mod virtual_servers;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use leasehold_model::Code;
+use leasehold_node_core::observability::presence::Presence;
 use leasehold_node_core::placement::FailoverPreview;
 use leasehold_raft::clock::boot_now;
 use leasehold_raft::state::{Outage, VOTER_RENEWALS};
 
-use super::presence::Presence;
 use super::view::View;
 
 impl View {

@@ -12,6 +12,7 @@ use leasehold_node_config::cluster_file::ArbiterSetting;
 use leasehold_node_core::lease::member::OpenLeases;
 use leasehold_node_core::lease::renewals::{Liveness, PathStatus};
 use leasehold_node_core::observability::events::{NoQuorum, Outbox};
+use leasehold_node_core::observability::presence::Presence;
 use leasehold_node_core::observability::real_servers::DirectorReport;
 use leasehold_node_core::observability::status::{self, Membership, Priority};
 use leasehold_node_core::placement::{self, FailoverPreview, Successor};
@@ -24,7 +25,6 @@ use leasehold_raft::state::{Lease, Member, State};
 use tokio::sync::watch;
 
 use super::checks::LastResults;
-use super::presence::Presence;
 use super::virtual_servers;
 use crate::api::peers::Peers;
 use crate::director::health::CheckResults;
@@ -272,7 +272,9 @@ impl View {
                 real_servers_down: down_count(witnesses, &member.name),
                 role: Some(member.role),
                 spare_addresses: presence.state.spare_addresses_of(*id).to_vec(),
-                state: presence.state_name(*id, member).to_owned(),
+                state: presence
+                    .state_name(*id, member, leasehold_raft::clock::unix_ms())
+                    .to_owned(),
                 troubles: outlook.and_then(|all| all.troubles.get(&member.name)).cloned(),
                 unreached_voters: outlook.and_then(|all| all.unreached_voters.get(id)).cloned(),
                 version: version.map(str::to_owned),

@@ -177,7 +177,9 @@ impl Daemon {
             health: channels.health.reader(),
             reasons: channels.reasons.reader(),
             report: self.report.clone(),
+            served: tokio::sync::watch::Sender::default(),
         };
+        tokio::spawn(summary::record_served(self.raft.clone(), summary.served.subscribe()));
         let inputs = health::Inputs {
             node: self.settings.node,
             sources: self.dialer.sources.clone(),

@@ -1,19 +1,25 @@
 //! Reports which real servers fail this director's health checks, at most a few times a second.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
+use leasehold_dataplane::connections;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::service::Health;
-use leasehold_model::RealName;
-use leasehold_node_core::lease::report::RealServerSummary;
+use leasehold_model::{RealName, ServerKey};
+use leasehold_node_core::lease::report::{NewServers, RealServerSummary};
 use leasehold_node_core::placement::timers::REPORT_INTERVAL;
 use leasehold_node_lease::ReportSender;
-use leasehold_raft::state::State;
+use leasehold_raft::node::RaftNode;
+use leasehold_raft::state::{Command, State, WorkChange};
 use tokio::sync::watch;
 
 use crate::support::paced::Paced;
 use crate::support::wake;
+
+/// The interval of polls for the first result of a new virtual server, and of proposals.
+const NEW_SERVER_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Why each real server last failed a check. May include servers that are up again.
 /// Only a server's first reason wakes the readers: a check that cannot run changes no verdict.
@@ -24,26 +30,57 @@ pub(crate) struct Inputs {
     pub(crate) health: watch::Receiver<Health>,
     pub(crate) reasons: watch::Receiver<Reasons>,
     pub(crate) report: ReportSender,
+    /// For [`record_served`].
+    pub(crate) served: watch::Sender<BTreeSet<ServerKey>>,
 }
 
 /// Runs until the checks end. Reports nothing before they have first published their state.
 pub(crate) async fn run(mut inputs: Inputs) {
     let (mut summary, mut due) = (RealServerSummary::default(), None);
+    let (mut new, mut seen) = (NewServers::default(), None::<Arc<State>>);
     loop {
         tokio::select! {
             changed = inputs.health.changed() => if changed.is_err() { return },
             Ok(()) = inputs.reasons.changed() => {}
             () = wake::at_boot(due) => {}
+            Ok(()) = inputs.state.changed(), if seen.is_some() => {
+                let state = inputs.state.borrow_and_update().clone();
+                if seen.as_ref().is_some_and(|seen| has_same_work(seen, &state)) {
+                    continue;
+                }
+            }
         }
         inputs.reasons.mark_unchanged();
         let health = inputs.health.borrow_and_update().clone();
-        let config = inputs.state.borrow_and_update().config.clone();
+        let state = seen.insert(inputs.state.borrow_and_update().clone());
+        // Without the list, a program's port may be taken for a new one.
+        new.update(state, &health, || connections::listeners().unwrap_or_default());
+        wake::if_changed(&inputs.served, new.served.clone());
         let why = |name: &RealName| inputs.reasons.borrow().get(name).cloned();
         let now = boot_now();
-        inputs.report.send(summary.handle_health(config, health, why, now));
-        due = summary.poll_timeout(now);
+        inputs.report.send(summary.handle_health((state, &new.unserved), health, why, now));
+        let poll = new.awaits_check.then(|| now.after(NEW_SERVER_INTERVAL));
+        due = summary.poll_timeout(now).into_iter().chain(poll).min();
         // Changes during the pause go into the next report.
         tokio::time::sleep(REPORT_INTERVAL).await;
+    }
+}
+
+/// These change the summary, although they need not change the health.
+fn has_same_work(before: &State, now: &State) -> bool {
+    before.unfinished.new_servers == now.unfinished.new_servers && before.overrides == now.overrides
+}
+
+/// Tells the cluster of the new virtual servers that have clients.
+pub(crate) async fn record_served(
+    raft: RaftNode,
+    mut served: watch::Receiver<BTreeSet<ServerKey>>,
+) {
+    while let Ok(servers) = served.wait_for(|all| !all.is_empty()).await.map(|all| all.clone()) {
+        if let Err(error) = raft.propose(Command::Work(WorkChange::Served(servers))).await {
+            tracing::debug!(%error, "a served virtual server is not recorded yet");
+        }
+        tokio::time::sleep(NEW_SERVER_INTERVAL).await;
     }
 }
 
@@ -85,7 +122,8 @@ mod tests {
         let (_reasons, reasons) = watch::channel(Reasons::default());
         let report = ReportSender::default();
         let mut reported = report.subscribe();
-        let thread = run(Inputs { state, health: seen, reasons, report });
+        let thread =
+            run(Inputs { state, health: seen, reasons, report, served: watch::Sender::default() });
         let flap = async move {
             let begun = tokio::time::Instant::now();
             let mut tick = tokio::time::interval(Duration::from_millis(2));

@@ -10,10 +10,11 @@ use tokio::time::Instant;
 use super::Sink;
 use super::notification::{Category, Key, Keys, Notification, NotificationKind, is_known};
 use super::queue::Queue;
-use crate::member::delivery::{self, Delivery, Refused};
+use crate::member::delivery::{self, Delivery, PartlySent, Refused};
 
-/// Retries stop this long after the event, because the mail is outdated by then.
-const GIVE_UP_AFTER: Duration = Duration::from_secs(180);
+/// Retries stop this long after the event, because the mail is outdated by then. A relay that
+/// greylists usually defers a mail for five minutes.
+const GIVE_UP_AFTER: Duration = Duration::from_secs(600);
 
 /// The delay between delivery attempts, which doubles each time.
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(30));
@@ -107,7 +108,8 @@ pub(super) async fn run(mails: Arc<Queue<Mail>>, delivery: Delivery) {
             };
             delivery.record(&mail.settings, "mail", &sent);
             let Err(error) = sent else { break };
-            if error.is::<Refused>() || mails.is_closed() || Instant::now() + pause > until {
+            let is_final = error.is::<Refused>() || error.is::<PartlySent>();
+            if is_final || mails.is_closed() || Instant::now() + pause > until {
                 Sink::Mail.failed();
                 tracing::warn!("the mail `{}` was not sent: {error:#}", mail.subject);
                 break;

@@ -12,6 +12,9 @@ use crate::member::delivery::{Delivery, Post};
 
 const TRIES: u32 = 3;
 
+/// Later notifications wait meanwhile, so this is less than an alert gets.
+pub(super) const REPLY_WITHIN: Duration = Duration::from_secs(15);
+
 /// The delay between two attempts.
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -25,7 +28,7 @@ pub(super) async fn run(url: SecretUrl, queue: Arc<Queue<Arc<Notification>>>, de
             tracing::warn!("webhook {place}: could not deliver `{}`: {why}", notification.line);
         };
         for tried in 1..=TRIES {
-            let post = delivery.post(&url, Post::json(notification.json.clone()));
+            let post = delivery.post(&url, Post::json(notification.json.clone()), REPLY_WITHIN);
             let Some(posted) = queue.run_unless_closed(post).await else {
                 return give_up("the daemon is stopping and the server did not reply in time");
             };

@@ -1,10 +1,11 @@
 //! Sends one mail or one HTTP post, for notifications and alerts alike. The callers retry.
 
+mod host_name;
 mod post;
 mod relay;
 mod smtp;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::Path;
@@ -17,7 +18,8 @@ use leasehold_node_core::observability::alerts::webhook_name;
 use leasehold_node_lease::ReportSender;
 use tokio::sync::watch;
 
-use crate::support::http::{Client, host_and_port};
+use crate::support::http::{Client, host_and_port, proxy};
+use host_name::HostName;
 pub(crate) use post::Post;
 pub(crate) use smtp::Mail;
 
@@ -34,10 +36,25 @@ const SECRET_BYTES_MAX: u64 = 8192;
 #[error("{0}")]
 pub(crate) struct Refused(pub(crate) String);
 
+/// The error of a server that has got the whole message. Another attempt may repeat the message.
+#[derive(Debug, thiserror::Error)]
+#[error("no reply within {0:?}")]
+pub(crate) struct Unanswered(Duration);
+
+/// The error of a mail that only some recipients have got.
+#[derive(Debug, thiserror::Error)]
+#[error("the other recipients got the mail, but not {why}")]
+pub(crate) struct PartlySent {
+    /// Those who have the mail, and those whom the relay refuses for good.
+    pub(crate) settled: BTreeSet<String>,
+    why: String,
+}
+
 /// All clones share the known addresses and the record of failures.
 #[derive(Clone, Default)]
 pub(crate) struct Delivery {
     client: Client,
+    host_name: HostName,
     report: ReportSender,
     settings: watch::Sender<Alerts>,
     /// For each channel: the failures in a row, and the last reason.
@@ -59,7 +76,9 @@ impl Delivery {
             let count = all.remove(channel).map_or(0, |(count, _)| count);
             if let Err(error) = result {
                 let why = format!("sending by {channel} keeps failing: {error:#}");
-                all.insert(channel.to_owned(), (count.saturating_add(1), why));
+                // Such a mail is not tried often enough to count up.
+                let least = if error.is::<PartlySent>() { FAILING_AFTER } else { 0 };
+                all.insert(channel.to_owned(), (count.saturating_add(1).max(least), why));
             }
         });
         self.failures.borrow().get(channel).map_or(0, |(count, _)| *count)
@@ -111,7 +130,13 @@ impl Delivery {
         for url in webhook.iter().chain(slack).chain(ntfy).chain(alertmanager) {
             let url = post::read_url(url).await;
             are_known &= url.is_ok();
-            servers.extend(url.map(|url| host_and_port(&url)));
+            if let Ok(url) = url {
+                servers.push(host_and_port(&url));
+                servers.extend(proxy::for_url(&url).map(|proxy| host_and_port(proxy.uri())));
+            }
+        }
+        if smtp_server.is_some() {
+            self.host_name.get().await;
         }
         for (host, port) in servers {
             are_known &= self.client.resolve(&host, port).await.is_ok();

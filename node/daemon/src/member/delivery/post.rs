@@ -7,12 +7,14 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use hyper::{Request, StatusCode, Uri, header};
 use leasehold_model::SecretUrl;
 use percent_encoding::percent_decode_str;
+use tokio::time::timeout;
 
-use super::{Delivery, Refused, read_secret};
-use crate::support::http::host_and_port;
+use super::{Delivery, Refused, Unanswered, read_secret};
+use crate::support::http::{Connection, proxy};
 
-/// The time limit for one attempt, from the DNS lookup to the response headers.
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// The limits for the DNS lookup and the handshakes.
+const CONNECT_WITHIN: Duration = Duration::from_secs(5);
+const CONNECT_BY_PROXY_WITHIN: Duration = Duration::from_secs(15);
 
 pub(crate) struct Post {
     /// Added to the URL's path, unless that ends with it.
@@ -51,17 +53,18 @@ impl Post {
 }
 
 impl Delivery {
-    pub(crate) async fn post(&self, url: &SecretUrl, post: Post) -> anyhow::Result<()> {
-        let send = async {
-            let url = read_url(url).await?;
-            let reply = self.client.send(post.request(&url)?, || Ok(()), None).await;
-            // Some services put the token into the host's name, which an error of TLS quotes.
-            let host = format!("{:?}", host_and_port(&url).0);
-            reply.map_err(|error| anyhow!(format!("{error:#}").replace(&host, "(hidden)")))
-        };
-        let reply = tokio::time::timeout(TIMEOUT, send).await;
-        let status = reply.map_err(|_| anyhow!("no reply within {TIMEOUT:?}"))??.status;
-        let why = format!("the server replied with HTTP status {status}");
+    pub(crate) async fn post(
+        &self,
+        url: &SecretUrl,
+        post: Post,
+        reply_within: Duration,
+    ) -> anyhow::Result<()> {
+        let url = timeout(CONNECT_WITHIN, read_url(url)).await.context("reading the URL")??;
+        let request = post.request(&url)?;
+        let (mut connection, peer) = self.connect(request.uri()).await?;
+        let reply = timeout(reply_within, connection.exchange(request, None)).await;
+        let status = reply.map_err(|_| Unanswered(reply_within))??.status;
+        let why = format!("{peer} replied with HTTP status {status}");
         match status {
             _ if status.is_success() => Ok(()),
             _ if status.is_server_error() => Err(anyhow!(why)),
@@ -69,6 +72,26 @@ impl Delivery {
             _ => Err(Refused(why).into()),
         }
     }
+
+    /// The proxy is the second choice, since it may refuse or swallow what is meant for a server
+    /// in the own network. Also says who will reply.
+    async fn connect(&self, url: &Uri) -> anyhow::Result<(Connection, &'static str)> {
+        let error = match within(CONNECT_WITHIN, self.client.open(url, false)).await {
+            Ok(connection) => return Ok((connection, "the server")),
+            Err(error) => error,
+        };
+        let Some(proxy) = proxy::for_url(url) else { return Err(error) };
+        let opened = within(CONNECT_BY_PROXY_WITHIN, self.client.open_by_proxy(url, &proxy)).await;
+        let opened = opened.map_err(|by_proxy| anyhow!("{error:#}; by the proxy: {by_proxy:#}"))?;
+        Ok((opened, "the server or the proxy"))
+    }
+}
+
+async fn within(
+    limit: Duration,
+    opening: impl Future<Output = anyhow::Result<Connection>>,
+) -> anyhow::Result<Connection> {
+    timeout(limit, opening).await.map_err(|_| anyhow!("no connection within {limit:?}"))?
 }
 
 pub(super) async fn read_url(url: &SecretUrl) -> anyhow::Result<Uri> {

@@ -6,12 +6,12 @@
 use anyhow::{Context, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use lettre::Message;
 use lettre::transport::smtp::extension::ClientId;
+use lettre::{Address, Message};
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
-use tokio_rustls::TlsConnector;
 
 use super::Refused;
+use crate::support::http::Client;
 
 /// The limit for all lines of a reply, as in Postfix.
 const REPLY_BYTES_MAX: u64 = 100_000;
@@ -38,9 +38,8 @@ impl Relay {
     }
 
     /// Whatever the relay has sent in the clear is forgotten (RFC 3207, 4.2).
-    pub(super) async fn encrypt(self, tls: &TlsConnector, host: &str) -> anyhow::Result<Self> {
-        let name = host.to_owned().try_into()?;
-        Ok(Self::over(tls.connect(name, self.stream.into_inner()).await?))
+    pub(super) async fn encrypt(self, client: &Client, host: &str) -> anyhow::Result<Self> {
+        Ok(Self::over(client.encrypt(host, self.stream.into_inner()).await?))
     }
 
     pub(super) async fn read_banner(&mut self) -> anyhow::Result<()> {
@@ -68,25 +67,36 @@ impl Relay {
         self.ask(&STANDARD.encode(password), DONE).await.map(drop)
     }
 
-    pub(super) async fn send(&mut self, message: &Message) -> anyhow::Result<()> {
-        let (envelope, text) = (message.envelope(), String::from_utf8(message.formatted())?);
+    /// Names the sender. The recipients and the text follow.
+    pub(super) async fn begin(&mut self, message: &Message) -> anyhow::Result<()> {
+        let envelope = message.envelope();
         let mut from =
             format!("MAIL FROM:<{}>", envelope.from().context("the mail has no sender")?);
-        let to: Vec<_> = envelope.to().iter().map(|to| format!("RCPT TO:<{to}>")).collect();
-        if !from.is_ascii() || !to.concat().is_ascii() {
+        if !from.is_ascii() || envelope.to().iter().any(|to| !to.to_string().is_ascii()) {
             ensure!(self.offers("SMTPUTF8", None), "it accepts only addresses in ASCII");
             from += " SMTPUTF8";
         }
-        if !text.is_ascii() {
+        if !message.formatted().is_ascii() {
             ensure!(self.offers("8BITMIME", None), "it accepts only mail in ASCII");
             from += " BODY=8BITMIME";
         }
-        self.ask(&from, DONE).await?;
-        for recipient in &to {
-            self.ask(recipient, DONE).await?;
-        }
+        self.ask(&from, DONE).await.map(drop)
+    }
+
+    /// A refusal concerns only this recipient (RFC 5321, 3.3).
+    pub(super) async fn add_recipient(&mut self, to: &Address) -> anyhow::Result<()> {
+        self.ask(&format!("RCPT TO:<{to}>"), DONE).await.map(drop)
+    }
+
+    /// From here on the relay may deliver the mail, even before [`Self::read_acceptance`].
+    pub(super) async fn write_text(&mut self, message: &Message) -> anyhow::Result<()> {
+        let text = String::from_utf8(message.formatted())?;
         self.ask("DATA", GO_ON).await?;
-        self.ask(&(text.replace("\r\n.", "\r\n..") + "\r\n."), DONE).await.map(drop)
+        self.write(&(text.replace("\r\n.", "\r\n..") + "\r\n.")).await
+    }
+
+    pub(super) async fn read_acceptance(&mut self) -> anyhow::Result<()> {
+        self.reply(DONE).await.map(drop)
     }
 
     pub(super) async fn quit(mut self) -> anyhow::Result<()> {
@@ -102,9 +112,13 @@ impl Relay {
     }
 
     async fn ask(&mut self, command: &str, expected: u16) -> anyhow::Result<Vec<String>> {
-        self.stream.write_all(format!("{command}\r\n").as_bytes()).await?;
-        self.stream.flush().await?;
+        self.write(command).await?;
         self.reply(expected).await
+    }
+
+    async fn write(&mut self, line: &str) -> anyhow::Result<()> {
+        self.stream.write_all(format!("{line}\r\n").as_bytes()).await?;
+        Ok(self.stream.flush().await?)
     }
 
     /// The lines of the next reply, without its code, whose first digit must be `expected`.
@@ -155,7 +169,11 @@ mod tests {
         let mut relay = Relay::over(near);
         relay.hello(&ClientId::Domain("ds1".to_owned())).await.unwrap();
         relay.log_in("u", "p").await.unwrap();
-        relay.send(&message.body("one\n.\ntwo".to_owned()).unwrap()).await.unwrap();
+        let message = message.body("one\n.\ntwo".to_owned()).unwrap();
+        relay.begin(&message).await.unwrap();
+        relay.add_recipient(&message.envelope().to()[0]).await.unwrap();
+        relay.write_text(&message).await.unwrap();
+        relay.read_acceptance().await.unwrap();
         relay.quit().await.unwrap();
         let mut sent = String::new();
         far.read_to_string(&mut sent).await.unwrap();

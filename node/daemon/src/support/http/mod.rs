@@ -3,6 +3,8 @@
 //! Outside a [`Pool`], each request has a new connection, since a move of an address can cut the old connections.
 
 mod pool;
+pub(crate) mod proxy;
+mod tls;
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -17,17 +19,14 @@ use http_body_util::{BodyExt, Limited};
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper::header::{self, HeaderValue};
 use hyper::{Request, Response, StatusCode, Uri};
+use hyper_util::client::proxy::matcher::Intercept;
 use hyper_util::rt::TokioIo;
 use leasehold_dataplane::Sources;
-use leasehold_dataplane::health::tls_connector;
-use leasehold_model::Trust;
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, lookup_host};
-use tokio::sync::{OnceCell, watch};
-use tokio::task::spawn_blocking;
+use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use tokio_rustls::TlsConnector;
 
 pub(crate) use pool::{Pool, Resend};
 
@@ -90,7 +89,11 @@ impl Client {
     }
 
     /// Without `ends_with_reset`, the kernel would deliver an abandoned request after a partition.
-    async fn open(&self, url: &Uri, ends_with_reset: bool) -> anyhow::Result<Connection> {
+    pub(crate) async fn open(
+        &self,
+        url: &Uri,
+        ends_with_reset: bool,
+    ) -> anyhow::Result<Connection> {
         let (host, port) = host_and_port(url);
         let addresses = self.resolve(&host, port).await?;
         let stream = self.connect(&addresses).await?;
@@ -98,17 +101,9 @@ impl Client {
             SockRef::from(&stream).set_linger(Some(Duration::ZERO))?;
         }
         if url.scheme_str() == Some("https") {
-            Connection::over(self.tls().await?.connect(host.try_into()?, stream).await?).await
+            Connection::over(self.encrypt(&host, stream).await?).await
         } else {
             Connection::over(stream).await
-        }
-    }
-
-    async fn tls(&self) -> std::io::Result<TlsConnector> {
-        static SYSTEM: OnceCell<TlsConnector> = OnceCell::const_new();
-        match &self.ca_file {
-            Some(path) => load_connector(Trust::File(path.display().to_string())).await,
-            None => SYSTEM.get_or_try_init(|| load_connector(Trust::System)).await.cloned(),
         }
     }
 
@@ -147,10 +142,12 @@ impl Client {
 }
 
 /// It makes progress only while its owner awaits it, so nothing is sent after a drop.
-struct Connection {
+pub(crate) struct Connection {
     sender: SendRequest<String>,
     /// Reads and writes the stream. If that fails, the sender gets the error.
     transfer: BoxFuture<'static, Infallible>,
+    /// Set if the peer is a proxy that reads the requests.
+    proxy: Option<Intercept>,
 }
 
 impl Connection {
@@ -158,7 +155,8 @@ impl Connection {
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     ) -> anyhow::Result<Self> {
         let (sender, connection) = handshake::<_, String>(TokioIo::new(stream)).await?;
-        Ok(Self { sender, transfer: connection.then(|_| std::future::pending()).boxed() })
+        let transfer = connection.then(|_| std::future::pending()).boxed();
+        Ok(Self { sender, transfer, proxy: None })
     }
 
     /// False if the server has closed the connection.
@@ -170,18 +168,22 @@ impl Connection {
         }
     }
 
-    async fn exchange(
+    /// Without `body_max`, the reply's body is not awaited.
+    pub(crate) async fn exchange(
         &mut self,
         mut request: Request<String>,
         body_max: Option<usize>,
     ) -> anyhow::Result<Reply> {
-        let url = std::mem::take(request.uri_mut()).into_parts();
-        *request.uri_mut() = url.path_and_query.context("the URL has no path")?.into();
+        let url = request.uri().clone().into_parts();
+        match &self.proxy {
+            Some(proxy) => proxy::log_in(&mut request, proxy),
+            None => *request.uri_mut() = url.path_and_query.context("the URL has no path")?.into(),
+        }
         let host = url.authority.context("the URL has no host")?;
         let agent = HeaderValue::from_static(concat!("leasehold/", env!("CARGO_PKG_VERSION")));
         request.headers_mut().insert(header::HOST, host.as_str().parse()?);
         request.headers_mut().insert(header::USER_AGENT, agent);
-        let Self { sender, transfer } = self;
+        let Self { sender, transfer, .. } = self;
         let response = async {
             let (head, body) = sender.send_request(request).await.map(Response::into_parts)?;
             let etag = head.headers.get(header::ETAG).and_then(|etag| etag.to_str().ok());
@@ -201,8 +203,4 @@ impl Connection {
             never = transfer => match never {},
         }
     }
-}
-
-async fn load_connector(trust: Trust) -> std::io::Result<TlsConnector> {
-    spawn_blocking(move || tls_connector(trust)).await?
 }

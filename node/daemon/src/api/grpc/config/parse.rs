@@ -12,6 +12,7 @@ use super::ConfigService;
 use super::apply::ClusterChange;
 use crate::api::errors::invalid;
 use crate::member::cluster_file::ClusterFile;
+use crate::member::refused_file::RefusedFile;
 
 /// The name of the request's text in error messages.
 const SOURCE: &str = "toml";
@@ -99,7 +100,7 @@ fn parse_toml(
 
 fn parse_section(section: &str) -> Result<Option<ClusterFile>, Status> {
     let file = (!section.trim().is_empty()).then(|| ClusterFile::parse(Path::new(SOURCE), section));
-    file.transpose().map_err(|error| invalid(&[format!("{error:#}")]))
+    file.transpose().map_err(|error| invalid(&[RefusedFile::reveal(error).to_string()]))
 }
 
 #[cfg(test)]

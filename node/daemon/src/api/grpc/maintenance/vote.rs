@@ -2,11 +2,11 @@
 
 use leasehold_node_core::quorum::votes::share_a_vote;
 use leasehold_node_lease::membership::settle_time;
+use leasehold_node_lease::view::{has_few_voters, is_vote_moving};
 use tonic::Status;
 
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::wait::{COMPLETION_TIMEOUT, POLL_INTERVAL};
-use crate::api::status::failover_preview::has_few_voters;
 
 impl ControlService {
     /// With a single vote, waits until the instances and the vote are in their places. The voter
@@ -31,7 +31,7 @@ impl ControlService {
     async fn has_vote_arrived(&self) -> bool {
         // This member's own state counts too, because an older leader reports no moves.
         let (state, limit) = (self.state(), self.raft.reply_limit());
-        !(share_a_vote(&state) && self.view.is_vote_moving(&state))
+        !(share_a_vote(&state) && is_vote_moving(&self.raft, &state))
             && self
                 .view
                 .fetch_failover_preview_within(limit)

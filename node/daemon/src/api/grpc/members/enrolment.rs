@@ -14,7 +14,6 @@ use super::admission::{AdmissionService, refused};
 use crate::api::errors::refuse_if;
 use crate::api::grpc::config::checks::addresses;
 use crate::member::cluster_file::{ClusterFile, Enrolment, reply_to_inquiry, signer, wrong_secret};
-use crate::member::events;
 
 /// How long the member that is to be replaced has to show that it still runs.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(2);
@@ -48,7 +47,7 @@ impl AdmissionService {
         let config = self.raft.state().borrow().config.clone();
         refuse_if(addresses::refuse_member(&config, &member.address))?;
         if !self.raft.has_leader() {
-            let remedy = events::voters(&self.raft, &[]).remedy();
+            let remedy = leasehold_node_lease::view::voters(&self.raft, &[]).remedy();
             return Err(Status::unavailable(format!("it has no quorum; {remedy}")));
         }
         let signing = SigningRequest::parse(&csr).map_err(refused)?;

@@ -103,8 +103,8 @@ async fn a_server_that_does_not_answer_is_asked_again() {
     let began = tokio::time::Instant::now();
     queue.push(notification("VI_1", State::Master, 42, &Notify::default()));
     next(&mut requests).await;
-    next(&mut requests).await;
-    assert!(began.elapsed() >= Duration::from_secs(5), "{:?}", began.elapsed());
+    timeout(webhook::REPLY_WITHIN + LONG, requests.recv()).await.expect("a retry").unwrap();
+    assert!(began.elapsed() >= webhook::REPLY_WITHIN, "{:?}", began.elapsed());
     queue.close();
     timeout(LONG, task).await.expect("it ends when it is closed").unwrap();
 }
@@ -123,7 +123,7 @@ async fn an_unresponsive_server_does_not_delay_a_stop() {
 #[tokio::test]
 async fn only_http_and_https_urls_are_accepted() {
     for url in ["nonsense", "/path", "ftp://127.0.0.1/x"] {
-        let posted = Delivery::default().post(&url.into(), Post::json(String::new())).await;
+        let posted = Delivery::default().post(&url.into(), Post::json(String::new()), LONG).await;
         assert!(posted.unwrap_err().to_string().contains("no valid http:// or https:// URL"));
     }
 }

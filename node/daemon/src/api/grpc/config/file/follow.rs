@@ -18,6 +18,7 @@ use super::{LocalFile, Reading};
 use crate::api::grpc::config::ConfigService;
 use crate::api::grpc::config::apply::ClusterChange;
 use crate::api::grpc::config::listed_members::{member_mismatch, not_joined};
+use crate::member::refused_file::RefusedFile;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
 
@@ -55,8 +56,7 @@ pub(crate) async fn run(
             Err(error) => (Some(error).filter(|_| service.view.is_director), None),
         };
         let is_pending = fault.is_some();
-        let quote = |error| Problem::new(format!("{error:#}"), "correct that on this member");
-        report.send(Fact::ClusterFile(fault.map(|error| error.downcast().unwrap_or_else(quote))));
+        report.send(Fact::ClusterFile(fault.map(problem_of)));
         report.send(Fact::FileNotApplied(difference));
         let next_poll = async {
             sleep(SHORTEST_INTERVAL).await;
@@ -72,6 +72,14 @@ pub(crate) async fn run(
     }
 }
 
+fn problem_of(error: anyhow::Error) -> Problem {
+    if let Some(refused) = error.downcast_ref::<RefusedFile>() {
+        return refused.problem();
+    }
+    let other = |error| Problem::new(format!("{error:#}"), "correct that on this member");
+    error.downcast().unwrap_or_else(other)
+}
+
 impl ConfigService {
     /// Applies the file if the cluster is new. The error says where the cluster falls short of the file.
     async fn complete_cluster(&self, reading: &Reading, apply_by: Instant) -> anyhow::Result<()> {
@@ -79,7 +87,7 @@ impl ConfigService {
         tokio::task::spawn_blocking(move || owned.secret()).await??;
         let is_due = not_joined(&file.members, state).is_empty() || Instant::now() >= apply_by;
         if is_due && is_first(reading) {
-            let (contents, _) = compared.as_ref().map_err(|why| anyhow!("{why}"))?;
+            let (contents, _) = compared.as_ref().map_err(RefusedFile::clone)?;
             ensure!(
                 self.raft.leadership().borrow().is_leader,
                 Problem::new(
@@ -144,7 +152,7 @@ fn difference(path: &Path, reading: &Reading) -> Option<Condition> {
             condition(format!("{path} differs from what runs"))
                 .with_remedy(format!("on that member, {EITHER_WAY}"))
         }
-        Err(why) => condition(format!("the cluster file is invalid and not applied: {why}")),
+        Err(refused) => Condition::new(Code::FileNotApplied, refused.problem()),
     })
 }
 

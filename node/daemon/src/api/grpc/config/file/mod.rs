@@ -18,6 +18,7 @@ use tokio::sync::{Notify, watch};
 
 use crate::api::grpc::config::ConfigService;
 use crate::member::cluster_file::{self, ClusterFile};
+use crate::member::refused_file::RefusedFile;
 
 pub(crate) struct LocalFile {
     pub(crate) path: PathBuf,
@@ -40,7 +41,7 @@ struct Cache {
 struct Parsed {
     text: String,
     file: Arc<ClusterFile>,
-    contents: Result<Contents, String>,
+    contents: Result<Contents, RefusedFile>,
 }
 
 /// A file with a valid `[cluster]` section, and the state that it was compared with.
@@ -48,7 +49,7 @@ struct Reading {
     file: Arc<ClusterFile>,
     state: Arc<State>,
     /// An error if the rest of the file is invalid.
-    compared: Result<(Contents, Comparison), String>,
+    compared: Result<(Contents, Comparison), RefusedFile>,
 }
 
 impl LocalFile {
@@ -78,7 +79,7 @@ impl LocalFile {
             Some(parsed) if parsed.text == text => parsed,
             other => {
                 let file = Arc::new(ClusterFile::parse(&self.path, &text)?);
-                let contents = file.contents().map_err(|error| format!("{error:#}"));
+                let contents = file.contents();
                 other.insert(Parsed { text, file, contents })
             }
         };

@@ -15,6 +15,7 @@ use crate::api::grpc::config::ConfigService;
 use crate::api::grpc::config::apply::ClusterChange;
 use crate::api::grpc::config::validate;
 use crate::member::cluster_file::ClusterFile;
+use crate::member::refused_file::RefusedFile;
 
 pub(super) const EITHER_WAY: &str = "see `leasehold diff`, and run `leasehold apply --keep-serving` \
     to use the file, or `leasehold export --to-cluster-file` to keep what runs";
@@ -98,7 +99,7 @@ impl ConfigService {
         }
         let local = self.file.as_ref().ok_or_else(no_file)?;
         let Reading { file, state, compared } = self.read_when_caught_up(local).await?;
-        let (contents, comparison) = compared.map_err(|why| invalid(&[why]))?;
+        let (contents, comparison) = compared.map_err(|refused| refused.to_status())?;
         let (path, revision) = (local.path.display(), state.revision);
         if comparison != Comparison::Outdated && contents.config.is_some() {
             validate::is_confirmed(&state)?;
@@ -147,7 +148,11 @@ impl ConfigService {
     async fn read_when_caught_up(&self, local: &Arc<LocalFile>) -> Result<Reading, Status> {
         self.catch_up().await?;
         let reading = local.read(&self.raft).await;
-        reading.map_err(|error| invalid(&[format!("{error:#}")]))?.ok_or_else(no_file)
+        let to_status = |error: anyhow::Error| match error.downcast_ref::<RefusedFile>() {
+            Some(refused) => refused.to_status(),
+            None => invalid(&[format!("{error:#}")]),
+        };
+        reading.map_err(to_status)?.ok_or_else(no_file)
     }
 
     fn refuse_with_difference(&self, why: &str, file: &Contents) -> Status {

@@ -1,22 +1,14 @@
 //! The alerts and deliveries that the cluster's log lacks. They are proposed as soon as that is
-//! possible, and saved until then, so that an incident's end is told after a restart or a `recover`.
+//! possible. The daemon saves them until then, so that an incident's end is told after a restart or a
+//! `recover`.
 
-use std::path::PathBuf;
-
-use leasehold_raft::identity::SavedFile;
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{ALERTS, AlertLog, Command};
 use tokio::sync::watch;
 
 use super::INTERVAL;
 
-pub(super) fn spawn(raft: RaftNode, data_dir: PathBuf) -> watch::Sender<AlertLog> {
-    let unrecorded = SavedFile::ALERTS.keep_saved(data_dir, "an alert may be repeated or lost");
-    tokio::spawn(record(raft, unrecorded.clone()));
-    unrecorded
-}
-
-async fn record(raft: RaftNode, unrecorded: watch::Sender<AlertLog>) {
+pub(super) async fn run(raft: RaftNode, unrecorded: watch::Sender<AlertLog>) {
     let mut changes = unrecorded.subscribe();
     while changes.wait_for(|own| !own.is_empty()).await.is_ok() {
         let state = raft.state().borrow().clone();

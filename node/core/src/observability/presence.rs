@@ -4,31 +4,30 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use leasehold_model::{GroupId, Instance, NodeId};
-use leasehold_node_core::lease::leader::Reports;
-use leasehold_node_core::lease::renewals::Liveness;
-use leasehold_node_core::observability::cluster_health::is_joining;
-use leasehold_node_core::observability::events::{NoQuorum, Voters};
-use leasehold_node_core::placement::{FailoverPreview, Successor};
-use leasehold_raft::clock::unix_ms;
-use leasehold_raft::state::{Absence, EVENTS, Lease, Member, State};
+use leasehold_raft_core::state::{Absence, Lease, Member, State};
 
-use super::view::View;
+use super::cluster_health::is_joining;
+use super::events::{NoQuorum, Voters};
+use crate::lease::leader::Reports;
+use crate::lease::renewals::Liveness;
+use crate::placement::FailoverPreview;
+use crate::placement::Successor;
 
 const NOBODY_ELIGIBLE: &str = "no director is eligible";
 
 /// A snapshot of the cluster as this node sees it.
-pub(crate) struct Presence {
-    pub(crate) state: Arc<State>,
-    pub(crate) no_quorum: Option<NoQuorum>,
-    pub(crate) liveness: Liveness,
-    node: NodeId,
+pub struct Presence {
+    pub state: Arc<State>,
+    pub no_quorum: Option<NoQuorum>,
+    pub liveness: Liveness,
+    pub node: NodeId,
     source: Source,
     /// The groups that are left to another history.
-    pub(super) closed: BTreeSet<GroupId>,
+    pub closed: BTreeSet<GroupId>,
 }
 
 /// Where this node learns whether the other members are up.
-enum Source {
+pub enum Source {
     /// This node is the leader, and receives the members' reports.
     Reports(Arc<Reports>),
     /// The event journal, in which the leader records unreachable members.
@@ -39,38 +38,22 @@ enum Source {
     Unknown,
 }
 
-impl View {
-    pub(crate) fn presence(&self) -> Presence {
-        let state = self.state();
-        let (no_quorum, leads) = (self.no_quorum(), self.raft.leadership().borrow().is_leader);
-        let source = if no_quorum.is_some() {
-            Source::Polling(self.raft.unreachable_peers())
-        } else if leads {
-            Source::Reports(self.governor.reports())
-        } else if self.raft.has_leader() && state.common_format() >= EVENTS {
-            Source::Journal
-        } else {
-            Source::Unknown
-        };
-        Presence {
-            closed: state.groups_closed_by(&state.closed_claims()),
-            state,
-            no_quorum,
-            liveness: self.liveness.borrow().clone(),
-            node: self.node,
-            source,
-        }
-    }
-
-    pub(crate) fn no_quorum(&self) -> Option<NoQuorum> {
-        let lost = self.no_quorum.borrow().clone();
-        lost.filter(|_| !self.raft.has_working_leader())
-    }
-}
-
 impl Presence {
+    #[must_use]
+    pub fn new(
+        node: NodeId,
+        state: Arc<State>,
+        no_quorum: Option<NoQuorum>,
+        liveness: Liveness,
+        source: Source,
+    ) -> Self {
+        let closed = state.groups_closed_by(&state.closed_claims());
+        Self { state, no_quorum, liveness, node, source, closed }
+    }
+
     /// Whether the member is up; `None` if this node does not know.
-    pub(crate) fn is_up(&self, node: NodeId, member: &Member) -> Option<bool> {
+    #[must_use]
+    pub fn is_up(&self, node: NodeId, member: &Member) -> Option<bool> {
         match &self.source {
             _ if node == self.node => Some(true),
             Source::Reports(reports) => Some(reports.get(node).is_some()),
@@ -84,13 +67,15 @@ impl Presence {
 
     /// When the member went down, according to the event journal. `None` if the journal has no such
     /// record, or the member is up.
-    pub(super) fn absence(&self, node: NodeId, member: &Member) -> Option<&Absence> {
+    #[must_use]
+    pub fn absence(&self, node: NodeId, member: &Member) -> Option<&Absence> {
         let absence = self.state.journal.absent.get(&member.name);
         absence.filter(|_| self.is_up(node, member) != Some(true))
     }
 
     /// A member's `state` in the status document.
-    pub(super) fn state_name(&self, node: NodeId, member: &Member) -> &'static str {
+    #[must_use]
+    pub fn state_name(&self, node: NodeId, member: &Member, unix_ms: u64) -> &'static str {
         let is_stopping = node != self.node
             && matches!(&self.source, Source::Reports(reports)
                 if reports.get(node).is_some_and(|report| report.content.stopping));
@@ -98,7 +83,7 @@ impl Presence {
             _ if member.drained => "drained",
             Some(true) if is_stopping => "stopping",
             Some(true) => "up",
-            Some(false) if is_joining(&self.state, &member.name, unix_ms()) => "joining",
+            Some(false) if is_joining(&self.state, &member.name, unix_ms) => "joining",
             Some(false) => "silent",
             None => "unknown",
         }
@@ -106,7 +91,8 @@ impl Presence {
 
     /// Lists each instance with a single lease, sorted by name. Of a shared instance's several
     /// leases, picks this node's own lease, or else a lease that is being served.
-    pub(crate) fn instances(&self) -> Vec<(&str, GroupId, &Instance, &Lease)> {
+    #[must_use]
+    pub fn instances(&self) -> Vec<(&str, GroupId, &Instance, &Lease)> {
         let mut all: Vec<_> = self.state.instances().chain(self.state.shared()).collect();
         all.sort_by_key(|(name, group, _, lease)| {
             (*name, lease.holder != Some(self.node), !self.is_served(*group, lease))
@@ -116,7 +102,8 @@ impl Presence {
     }
 
     /// The directors that serve a shared instance; `None` if the instance is not shared.
-    pub(super) fn holders(&self, instance: &str) -> Option<Vec<String>> {
+    #[must_use]
+    pub fn holders(&self, instance: &str) -> Option<Vec<String>> {
         let shares = self.state.shares.get(instance)?.iter();
         let served = shares.filter(|(_, group)| {
             self.state.leases.get(group).is_some_and(|lease| self.is_served(**group, lease))
@@ -126,7 +113,8 @@ impl Presence {
 
     /// Whether the lease is served. That needs a quorum, and a holder that is not known to be down.
     /// The log alone is not enough: it names an unreachable holder until the lease is reassigned.
-    pub(crate) fn is_served(&self, group: GroupId, lease: &Lease) -> bool {
+    #[must_use]
+    pub fn is_served(&self, group: GroupId, lease: &Lease) -> bool {
         let holder = lease.holder.and_then(|node| Some((node, self.state.members.get(&node)?)));
         let holder = holder.filter(|_| !self.closed.contains(&group));
         holder.is_some_and(|(node, member)| match self.no_quorum {
@@ -137,7 +125,8 @@ impl Presence {
     }
 
     /// How many instances the member serves.
-    pub(super) fn held_by(&self, node: NodeId) -> usize {
+    #[must_use]
+    pub fn held_by(&self, node: NodeId) -> usize {
         let all = self.state.instances().chain(self.state.shared());
         all.filter(|(_, group, _, lease)| {
             lease.holder == Some(node) && self.is_served(*group, lease)
@@ -146,7 +135,8 @@ impl Presence {
     }
 
     /// Whether both directors of a pair can count on the spare vote. Only the leader knows.
-    pub(crate) fn is_armed(&self, preview: Option<&FailoverPreview>) -> bool {
+    #[must_use]
+    pub fn is_armed(&self, preview: Option<&FailoverPreview>) -> bool {
         let findings = preview.and_then(|preview| preview.findings.as_ref());
         self.no_quorum.is_none()
             && self.state.is_armed()
@@ -154,14 +144,16 @@ impl Presence {
     }
 
     /// Whether this member is cut off from enough voters for a quorum, which may be serving.
-    pub(super) fn others_may_serve(&self) -> bool {
+    #[must_use]
+    pub fn others_may_serve(&self) -> bool {
         let voters = self.no_quorum.as_ref().map(|lost| &lost.voters);
         !self.liveness.has_quorum && voters.is_some_and(Voters::others_may_have_quorum)
     }
 
     /// Why no director serves this lease; `None` if it is served. A brief answer leaves out each
     /// director's obstacle.
-    pub(super) fn unserved(
+    #[must_use]
+    pub fn unserved(
         &self,
         group: GroupId,
         lease: &Lease,

@@ -1,0 +1,110 @@
+//! Finds out when a virtual server that was added has clients to lose. From then on, its lack of
+//! real servers is an outage, and no longer an operator's unfinished work.
+
+use std::cell::LazyCell;
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+use leasehold_dataplane_core::service::Health;
+use leasehold_model::{Config, Protocol, ServerKey, Service, ServiceMatch, VirtualServer};
+use leasehold_raft_core::state::State;
+
+/// This director's findings on the servers that the replicated state calls new.
+#[derive(Debug, Default)]
+pub struct NewServers {
+    /// Those that are still new.
+    pub unserved: BTreeSet<ServerKey>,
+    /// Those that are not. The director proposes this until the state agrees.
+    pub served: BTreeSet<ServerKey>,
+    /// A first check is running. If it passes, the health does not change, so the caller must poll.
+    pub awaits_check: bool,
+}
+
+impl NewServers {
+    /// `listeners` lists where the programs of this host wait for clients.
+    pub fn update(
+        &mut self,
+        state: &State,
+        health: &Health,
+        listeners: impl FnOnce() -> Vec<(Protocol, SocketAddr)>,
+    ) {
+        let (before, listeners) = (std::mem::take(self), LazyCell::new(listeners));
+        for key in &state.unfinished.new_servers {
+            let Some(server) = state.config.virtual_servers.get(key) else { continue };
+            let has_passed = health.has_quorum(server)
+                && server.real_servers.iter().any(|real| {
+                    health.is_up(server, real)
+                        && (real.checks.is_empty() || health.has_verdict(server, real))
+                });
+            // A program that starts to listen later never gets the clients.
+            let is_served = has_passed
+                || before.served.contains(key)
+                || (!before.unserved.contains(key)
+                    && takes_clients(&state.config, server, &listeners));
+            self.awaits_check |= !is_served && health.has_quorum(server);
+            if is_served { &mut self.served } else { &mut self.unserved }.insert(key.clone());
+        }
+    }
+}
+
+/// Whether a program, or a virtual server for all ports, has served one of the server's ports.
+fn takes_clients(
+    config: &Config,
+    server: &VirtualServer,
+    listeners: &[(Protocol, SocketAddr)],
+) -> bool {
+    config.service_matches(server).into_iter().any(|found| {
+        let ServiceMatch::Address { address, port } = found else { return false };
+        let all_ports = (Service::Address((address, 0).into()), server.protocol);
+        let is_listened_on = |(protocol, local): &(Protocol, SocketAddr)| {
+            (*protocol == server.protocol || server.extra_protocols.contains(protocol))
+                && (local.ip().is_unspecified() || local.ip() == address)
+                && (server.has_port_set() || [0, local.port()].contains(&port))
+        };
+        (port != 0 && config.virtual_servers.get(&all_ports).is_some())
+            || listeners.iter().any(is_listened_on)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use leasehold_dataplane_core::service::{Findings, Verdict};
+    use leasehold_model::{BootNanos, Check, CheckKind, Overrides, RealServer};
+
+    use super::*;
+
+    /// Whether the server counts as served after each verdict, while a program listens on `port`.
+    fn served_after(verdicts: &[Option<Verdict>], port: u16) -> Vec<bool> {
+        let mut server =
+            VirtualServer::new(Service::Address(([192, 0, 2, 1], 80).into()), Protocol::Tcp);
+        let mut real = RealServer::new(([10, 0, 0, 1], 80).into());
+        real.checks.push(Check::new(CheckKind::Tcp));
+        let place = (server.key(), real.address);
+        server.real_servers.push(real);
+        let (mut state, mut new) = (State::default(), NewServers::default());
+        Arc::make_mut(&mut state.unfinished).new_servers.insert(server.key());
+        Arc::make_mut(&mut state.config).virtual_servers = [server].into_iter().collect();
+        let step = |verdict: &Option<Verdict>| {
+            let findings = Findings::from_iter(verdict.map(|found| (place.clone(), found.into())));
+            let mut health = Health::default();
+            health.handle_config(&state.config, &findings, &Overrides::new(), BootNanos(1));
+            new.update(&state, &health, || vec![(Protocol::Tcp, ([0; 4], port).into())]);
+            assert_eq!(new.awaits_check, verdict.is_none() && new.served.is_empty());
+            !new.served.is_empty()
+        };
+        verdicts.iter().map(step).collect()
+    }
+
+    #[test]
+    fn a_server_is_new_until_a_check_has_passed_once() {
+        let verdicts = [None, Some(Verdict::Down), Some(Verdict::Up), Some(Verdict::Down)];
+        assert_eq!(served_after(&verdicts, 22), [false, false, true, true]);
+    }
+
+    #[test]
+    fn a_server_that_takes_the_port_of_a_program_is_never_new() {
+        assert_eq!(served_after(&[Some(Verdict::Down)], 80), [true]);
+    }
+}
