@@ -24,8 +24,8 @@ pub fn main() -> ExitCode {
 fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
     // A daemon's pipe ends in a container's log.
     let may_quote = match matches!(arguments.command, Command::Run(_)) {
-        true => out::is_note_on_terminal(),
-        false => out::is_note_for_caller(),
+        true => out::is_stderr_terminal(),
+        false => out::is_stderr_read_by_caller(),
     };
     let result = commands::dispatch(arguments);
     if may_quote { result.map_err(RefusedFile::reveal) } else { result }

@@ -1,7 +1,8 @@
 """A mail relay and an HTTPS server that print each message on one line.
 
 Usage: alert_servers.py CERTIFICATE KEY. Port 25 is plain. Port 587 needs STARTTLS and a login, and
-port 465 TLS and a login.
+port 465 TLS and a login. The relay does not know left@, and defers busy@ once. Port 8080 is plain
+HTTP, and a path that ends in /slow gets its reply after 8 s.
 """
 
 import email
@@ -11,6 +12,8 @@ import json
 import os
 import ssl
 import sys
+import threading
+import time
 
 from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import AuthResult
@@ -24,8 +27,20 @@ def show(line):
 
 
 class Relay:
+    deferred = ["busy@example.org"]
+
+    async def handle_RCPT(self, server, session, envelope, address, options):
+        if address == "left@example.org":
+            return "550 5.1.1 User unknown"
+        if address in self.deferred:
+            self.deferred.remove(address)
+            return "450 4.2.0 Greylisted"
+        envelope.rcpt_tos.append(address)
+        return "250 OK"
+
     async def handle_DATA(self, server, session, envelope):
         mail = email.message_from_bytes(envelope.content, policy=email.policy.default)
+        show(f"from {session.host_name} {envelope.mail_from} to {' '.join(envelope.rcpt_tos)}")
         show(f"mail {mail['subject']} | {mail.get_content()}")
         return "250 OK"
 
@@ -45,6 +60,7 @@ class Posts(http.server.BaseHTTPRequestHandler):
             show("webhook {kind} {state}".format(**json.loads(body)))
         else:
             show(f"ntfy {self.headers['x-priority']} {self.headers['x-title']} | {body}")
+        time.sleep(8 if self.path.endswith("/slow") else 0)
         self.send_response(200)
         self.end_headers()
 
@@ -62,5 +78,6 @@ for port, options in [
 http.server.ThreadingHTTPServer.request_queue_size = 64
 web = http.server.ThreadingHTTPServer(("", 443), Posts)
 web.socket = tls.wrap_socket(web.socket, server_side=True, do_handshake_on_connect=False)
+threading.Thread(target=http.server.ThreadingHTTPServer(("", 8080), Posts).serve_forever).start()
 show("listening")
 web.serve_forever()

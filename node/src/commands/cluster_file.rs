@@ -60,7 +60,11 @@ pub(crate) fn reload(target: &Target, args: &Reload) -> anyhow::Result<()> {
             let answer =
                 with_elapsed_time("reloading", client.reload(ReloadRequest { dry_run })).await;
             // With `systemctl reload`, the error goes to the journal.
-            if out::is_note_for_caller() { answer.map_err(RefusedFile::reveal_in) } else { answer }
+            if out::is_stderr_read_by_caller() {
+                answer.map_err(RefusedFile::reveal_in)
+            } else {
+                answer
+            }
         });
         answer.map_err(if_too_old(OLD_DAEMON))
     };

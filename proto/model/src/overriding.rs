@@ -36,10 +36,10 @@ pub enum Override {
 pub type Overrides = BTreeMap<RealName, Override>;
 
 impl RealServer {
-    /// Whether an operator keeps new clients away from this server, by `word` or by its weight.
+    /// Whether an operator keeps new clients away from this server, by an override or by its weight.
     #[must_use]
-    pub fn is_out_of_service(&self, word: Option<&Override>) -> bool {
-        match word {
+    pub fn is_out_of_service(&self, overridden: Option<&Override>) -> bool {
+        match overridden {
             Some(Override::Drain | Override::Disable) => true,
             Some(Override::Weight(weight)) => *weight == 0,
             None => self.weight == 0,

@@ -43,12 +43,17 @@ impl ServerCertVerifier for TrustedCertificate {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         match self.chains.verify_server_cert(own, others, name, ocsp, now) {
-            // webpki has checked the dates before it finds this.
+            // webpki has checked the dates before it finds this, but not the key's usage.
             Err(Error::InvalidCertificate(CertificateError::Other(other)))
                 if matches!(other.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity)) =>
             {
                 if !self.is_root(own) {
-                    return Err(CertificateError::UnknownIssuer.into());
+                    let is_self_signed = webpki::EndEntityCert::try_from(own)
+                        .is_ok_and(|parsed| parsed.issuer() == parsed.subject());
+                    return Err(match is_self_signed {
+                        true => CertificateError::UnknownIssuer.into(),
+                        false => CertificateError::InvalidPurpose.into(),
+                    });
                 }
                 verify_server_name(&ParsedCertificate::try_from(own)?, name)?;
                 Ok(ServerCertVerified::assertion())

@@ -62,13 +62,14 @@ impl Simulation {
         self.set_receiver(is_cut.then_some(host), replies_after);
         self.inject_for(2, 15)?;
         self.heal_and_judge(None)?;
+        self.require_end()?;
         self.impose_outage(outage);
         self.inject_for(2, 15)?;
         self.heal();
         let limit = if replies_after > 0 { SLOW_TOLD_WITHIN } else { TOLD_WITHIN };
         self.require_outage_told(outage, limit)?;
         self.set_receiver(None, replies_after);
-        self.ask_leader(OperatorRequest::Transfer);
+        self.forbid_early_end()?;
         self.inject_for(0, 10)?;
         self.heal_and_judge(None)?;
         self.require_end()?;
@@ -104,6 +105,18 @@ impl Simulation {
             // A demotion has left the survivor a quorum.
             [] if outage != Outage::AllDrained => Ok(()),
             down => self.fail(format!("nobody was told that {down:?} are down, by {outage:?}")),
+        }
+    }
+
+    /// The outage goes on under another leader.
+    fn forbid_early_end(&mut self) -> Checked {
+        let first = self.received().len();
+        self.ask_leader(OperatorRequest::Transfer);
+        let has_ended = self.wait_until(QUIET_FOR / 2, |this| this.down().is_empty())?;
+        let mut later = self.received().into_iter().skip(first);
+        match later.find(|message| message.verdict == HealthVerdict::Ok && !has_ended) {
+            Some(message) => self.fail(format!("the outage lasts, but {:?} came", message.subject)),
+            None => Ok(()),
         }
     }
 

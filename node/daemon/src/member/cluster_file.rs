@@ -30,7 +30,7 @@ pub struct ClusterFile {
     pub section: String,
     pub arbiter: Option<ArbiterSetting>,
     pub secret_path: PathBuf,
-    names_secret: bool,
+    has_secret_setting: bool,
     name: String,
     document: String,
 }
@@ -44,7 +44,8 @@ impl ClusterFile {
         let (name, (text, document)) = (path.display().to_string(), cluster_file::split(text));
         let section = cluster_file::parse(&name, &text);
         let section = section.map_err(|error| RefusedFile::at(&name, &error))?;
-        Self::of(path, section, document).map_err(|error| RefusedFile::anywhere(&name, &error))
+        Self::of(path, section, document)
+            .map_err(|error| RefusedFile::without_position(&name, &error))
     }
 
     fn of(path: &Path, mut section: ClusterSection, document: String) -> anyhow::Result<Self> {
@@ -64,7 +65,7 @@ impl ClusterFile {
             section: section.to_toml(),
             arbiter,
             secret_path: path.parent().unwrap_or(path).join(secret),
-            names_secret: section.secret_file.is_some(),
+            has_secret_setting: section.secret_file.is_some(),
             name: path.display().to_string(),
             document,
         })
@@ -73,7 +74,7 @@ impl ClusterFile {
     pub fn secret(&self) -> anyhow::Result<SharedSecret> {
         // The path is not shown, since the setting may be the secret itself by mistake.
         ensure!(
-            !self.names_secret || self.secret_path.try_exists().unwrap_or(true),
+            !self.has_secret_setting || self.secret_path.try_exists().unwrap_or(true),
             "there is no secret in the file that secret_file names in {}; correct the setting, or \
              copy the secret there",
             self.name

@@ -6,8 +6,9 @@ use leasehold_node_config::Diagnostic;
 use tonic::Status;
 use tonic::metadata::MetadataValue;
 
-/// The key of the whole message in a gRPC error.
-const METADATA_KEY: &str = "leasehold-refused-file-bin";
+/// The keys in a gRPC error's metadata: for a part of its message, and for what replaces that part.
+const SHOWN_KEY: &str = "leasehold-refusal-bin";
+const DETAILS_KEY: &str = "leasehold-refusal-details-bin";
 
 /// gRPC clients accept only 8 KiB of headers.
 const METADATA_BYTES_MAX: usize = 4000;
@@ -17,7 +18,7 @@ const METADATA_BYTES_MAX: usize = 4000;
 pub struct RefusedFile {
     file: String,
     place: String,
-    quote: String,
+    details: String,
 }
 
 impl std::fmt::Debug for RefusedFile {
@@ -29,24 +30,32 @@ impl std::fmt::Debug for RefusedFile {
 impl RefusedFile {
     pub(super) fn at(file: &str, error: &Diagnostic) -> Self {
         let place = error.place.as_ref().map_or_else(|| file.to_owned(), ToString::to_string);
-        Self { file: file.to_owned(), place, quote: error.to_string() }
+        Self { file: file.to_owned(), place, details: error.to_string() }
     }
 
-    pub(super) fn anywhere(file: &str, error: &anyhow::Error) -> Self {
-        Self { file: file.to_owned(), place: file.to_owned(), quote: format!("{file}: {error:#}") }
+    pub(super) fn without_position(file: &str, error: &anyhow::Error) -> Self {
+        Self {
+            file: file.to_owned(),
+            place: file.to_owned(),
+            details: format!("{file}: {error:#}"),
+        }
     }
 
     pub(crate) fn problem(&self) -> Problem {
+        // systemd gives a witness a copy, which is gone when the witness has ended.
+        let file = if self.file.starts_with("/run/credentials/") { "FILE" } else { &self.file };
         Problem::new(
             format!("{}: the file is invalid and not applied", self.place),
-            format!("to see why, run `leasehold check {}` on that host", self.file),
+            format!("to see why, run `leasehold check {file}` on that host"),
         )
     }
 
     pub(crate) fn to_status(&self) -> Status {
         let mut status = Status::invalid_argument(self.to_string());
-        let quote = &self.quote[..self.quote.floor_char_boundary(METADATA_BYTES_MAX)];
-        status.metadata_mut().insert_bin(METADATA_KEY, MetadataValue::from_bytes(quote.as_bytes()));
+        let details = &self.details[..self.details.floor_char_boundary(METADATA_BYTES_MAX)];
+        for (key, text) in [(SHOWN_KEY, &*self.to_string()), (DETAILS_KEY, details)] {
+            status.metadata_mut().insert_bin(key, MetadataValue::from_bytes(text.as_bytes()));
+        }
         status
     }
 
@@ -54,14 +63,18 @@ impl RefusedFile {
     pub fn reveal(error: impl Into<anyhow::Error>) -> anyhow::Error {
         let error = error.into();
         let Some(refused) = error.downcast_ref::<Self>() else { return error };
-        anyhow::anyhow!(format!("{error:#}").replace(&refused.to_string(), &refused.quote))
+        anyhow::anyhow!(format!("{error:#}").replace(&refused.to_string(), &refused.details))
     }
 
     /// Like [`Self::reveal`], for the error of a call.
     #[must_use]
     pub fn reveal_in(status: Status) -> Status {
-        match status.metadata().get_bin(METADATA_KEY).and_then(|quote| quote.to_bytes().ok()) {
-            Some(quote) => Status::new(status.code(), String::from_utf8_lossy(&quote)),
+        let text =
+            |key| String::from_utf8(status.metadata().get_bin(key)?.to_bytes().ok()?.into()).ok();
+        match text(SHOWN_KEY).zip(text(DETAILS_KEY)) {
+            Some((shown, details)) => {
+                Status::new(status.code(), status.message().replace(&shown, &details))
+            }
             None => status,
         }
     }

@@ -60,15 +60,16 @@ pub fn screen(text: &str, rows: usize) -> anyhow::Result<()> {
     Ok(stdout.flush()?)
 }
 
-/// Whether stderr goes to a person.
-pub fn is_note_on_terminal() -> bool {
+pub fn is_stderr_terminal() -> bool {
     std::io::stderr().is_terminal()
 }
 
-/// Whether stderr goes to whoever runs the command, as by `ssh`. A file or a socket is a log.
-pub fn is_note_for_caller() -> bool {
-    let is_pipe = |found: FileStat| found.st_mode & libc::S_IFMT == libc::S_IFIFO;
-    is_note_on_terminal() || fstat(std::io::stderr()).is_ok_and(is_pipe)
+/// Whether stderr goes to whoever runs the command, as by `ssh` or a temporary file. A socket
+/// or a file with a name is a log.
+pub fn is_stderr_read_by_caller() -> bool {
+    let is_private =
+        |found: FileStat| found.st_mode & libc::S_IFMT == libc::S_IFIFO || found.st_nlink == 0;
+    is_stderr_terminal() || fstat(std::io::stderr()).is_ok_and(is_private)
 }
 
 pub fn note(text: &str) {

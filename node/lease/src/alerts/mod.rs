@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use leasehold_model::{NodeId, Role};
 use leasehold_node_core::observability::alerts::{
-    Attempt, Channel, FaultWatch, Message, Observation, Progress, Schedule, is_sender, site_name,
+    Attempt, Channel, FaultWatch, Message, Observation, Progress, Schedule, is_obsolete, is_sender,
+    site_name,
 };
 use leasehold_node_core::observability::cluster_health::ClusterHealth;
 use leasehold_node_core::observability::presence::Presence;
@@ -96,6 +97,10 @@ impl<H: Host> AlertTask<H> {
             };
             let message = Message::new(&alert, &log, &site_name(state), H::format_time);
             let mut message = Message { progress, ..message };
+            // A member that is cut off may still fire them, and Alertmanager would tell each change.
+            if !alert.undelivered.contains(name) {
+                message.resolved.clear();
+            }
             let (host, name, channel) = (self.host.clone(), name.clone(), channel.clone());
             self.attempts.spawn(async move {
                 let result = send::from_any_member(&host, (&name, &channel), &mut message).await;
@@ -114,8 +119,9 @@ impl<H: Host> AlertTask<H> {
         let (log, mut updated) = (self.log(), Alert::clone(&alert));
         let schedule = self.schedules.entry(channel.clone()).or_default();
         let is_done = schedule.handle_attempt((alert, progress), result, &log, boot_now());
-        // A dropped alert must not return as the latest.
-        let is_kept = log.alerts().iter().any(|kept| kept.is_same(&updated));
+        // A dropped alert must not return as the latest, unless it was dropped as never delivered.
+        let is_kept = log.alerts().iter().any(|kept| kept.is_same(&updated))
+            || (result == Attempt::Delivered && is_obsolete(&updated, &self.raft.state().borrow()));
         if is_done && is_kept && updated.undelivered.remove(&channel) {
             self.record(updated);
         }

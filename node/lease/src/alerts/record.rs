@@ -2,6 +2,7 @@
 //! possible. The daemon saves them until then, so that an incident's end is told after a restart or a
 //! `recover`.
 
+use leasehold_node_core::observability::alerts::is_obsolete;
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{ALERTS, AlertLog, Command};
 use tokio::sync::watch;
@@ -12,9 +13,13 @@ pub(super) async fn run(raft: RaftNode, unrecorded: watch::Sender<AlertLog>) {
     let mut changes = unrecorded.subscribe();
     while changes.wait_for(|own| !own.is_empty()).await.is_ok() {
         let state = raft.state().borrow().clone();
-        unrecorded.send_if_modified(|own| own.remove_known_to(&state.alerts));
+        let has_leader = raft.has_leader();
+        unrecorded.send_if_modified(|own| {
+            own.remove_known_to(&state.alerts)
+                | own.remove(|alert| has_leader && is_obsolete(alert, &state))
+        });
         let own = changes.borrow_and_update().clone();
-        if state.common_format() >= ALERTS && raft.has_leader() {
+        if state.common_format() >= ALERTS && has_leader {
             for alert in own.alerts() {
                 if let Err(error) = raft.propose(Command::Alert(alert.clone())).await {
                     tracing::debug!(%error, "an alert is not recorded yet");

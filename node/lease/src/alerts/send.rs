@@ -8,7 +8,7 @@ use leasehold_raft::state::Member;
 use super::Host;
 
 /// Tries this member, and then the others in turn, since the fault may be this member's uplink.
-/// Adds to the message's progress which recipients of a mail are settled.
+/// Adds to the message's progress which recipients of a mail have it.
 pub(super) async fn from_any_member(
     host: &impl Host,
     channel: (&str, &Channel),
@@ -21,25 +21,26 @@ pub(super) async fn from_any_member(
     // The reply may have been lost on the way to the member that tried last.
     let first = message.progress.unanswered.checked_rem(all.len()).unwrap_or(0);
     all.rotate_left(first);
-    let recipients = &presence.state.config.global.alerts.notification_email;
     let mut attempt = Attempt::Refused;
     for Candidate { node, member, on_failure } in all {
         let result = host.send_from((node, member), channel, message).await;
-        let settled = &mut message.progress.settled_recipients;
-        settled.extend(result.settled_recipients);
-        let is_settled = !settled.is_empty() && recipients.iter().all(|to| settled.contains(to));
-        if result.error.is_none() || is_settled {
+        message.progress.reached.extend(result.reached_recipients);
+        if result.error.is_none() {
             return Attempt::Delivered;
         }
         if result.unanswered {
             return Attempt::Unanswered;
         }
-        // Once somebody has the mail, a deferred recipient must not hold up the next.
-        if !settled.is_empty() {
-            attempt = Attempt::Refused;
-        } else if !result.refused {
+        if !result.refused {
             attempt = attempt.max(on_failure);
         }
     }
-    attempt
+    match attempt {
+        _ if message.progress.reached.is_empty() => attempt,
+        // The relay refuses the other recipients, whichever member asks.
+        Attempt::Refused => Attempt::Delivered,
+        Attempt::Failed | Attempt::Deferred | Attempt::Unanswered | Attempt::Delivered => {
+            Attempt::Deferred
+        }
+    }
 }

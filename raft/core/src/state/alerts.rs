@@ -31,6 +31,9 @@ pub struct Alert {
     pub is_own_view: bool,
     /// The keys of the faults that count as told from now on.
     pub faults: BTreeMap<String, HealthVerdict>,
+    /// For each fault that a single member has reported: that member. Empty before format 11.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub reporters: BTreeMap<String, String>,
     /// What clients feel, in one short line. Empty before format 11.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub subject: String,
@@ -66,6 +69,7 @@ impl Alert {
 
     fn text_bytes(&self) -> usize {
         let lists = self.faults.keys().chain(&self.lines).chain(&self.undelivered);
+        let lists = lists.chain(self.reporters.keys()).chain(self.reporters.values());
         let texts = lists.chain([&self.cluster, &self.node, &self.subject, &self.summary]);
         texts.map(|text| text.len() + 1).sum()
     }
@@ -114,16 +118,19 @@ impl AlertLog {
         both
     }
 
+    /// Returns whether anything was removed.
+    pub fn remove(&mut self, is_removed: impl Fn(&Alert) -> bool) -> bool {
+        self.0.extract_if(.., |alert| is_removed(alert)).count() > 0
+    }
+
     /// Keeps only what would change `other` in a merge. Returns whether anything was removed.
     pub fn remove_known_to(&mut self, other: &Self) -> bool {
-        let before = self.0.len();
-        self.0.retain(|alert| {
-            !other.0.iter().any(|known| {
+        self.remove(|alert| {
+            other.0.iter().any(|known| {
                 known.is_same(alert)
                     && !known.undelivered.iter().any(|name| alert.is_delivered_to(name))
             })
-        });
-        self.0.len() < before
+        })
     }
 }
 
@@ -153,7 +160,7 @@ mod tests {
     use crate::state::Command;
 
     fn own_view(node: &str, number: u64, channel: &str) -> Alert {
-        let (cluster, faults, subject, summary, lines) = Default::default();
+        let (cluster, faults, reporters, subject, summary, lines) = Default::default();
         Alert {
             number,
             first_unknown: 1,
@@ -165,6 +172,7 @@ mod tests {
             omits_local_channels: false,
             cluster,
             faults,
+            reporters,
             subject,
             summary,
             lines,

@@ -219,6 +219,9 @@ impl State {
         if documents.iter().any(|config| config.global.cluster_name.is_some()) {
             return SUBJECTS;
         }
+        if !self.unfinished.is_empty() {
+            return UNFINISHED_WORK;
+        }
         if has_other_items(&self.common_results) {
             return ITEM_RESULTS;
         }

@@ -1,10 +1,10 @@
 //! The operators' unfinished work, which alerts leave out for a while. It is replicated, so that
-//! a new leader goes on where the last has stopped. Earlier versions ignore it in a snapshot.
+//! a new leader goes on where the last has stopped.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use leasehold_model::{Config, Revision, ServerKey};
+use leasehold_model::{Config, Revision, ServerKey, VirtualServer};
 use serde::{Deserialize, Serialize};
 
 use super::format::UNFINISHED_WORK;
@@ -30,7 +30,7 @@ pub struct UnfinishedWork {
 pub enum WorkChange {
     /// Replaces [`UnfinishedWork::since_unix_ms`].
     Since(BTreeMap<String, u64>),
-    /// These virtual servers have had clients to lose, so they are no longer new.
+    /// These virtual servers have served clients, so they are no longer new.
     Served(BTreeSet<ServerKey>),
 }
 
@@ -67,14 +67,19 @@ impl State {
                 (Some(_), Some(_)) | (None, None) => {}
             }
         }
+        // A rollback brings back what the last revision has removed.
+        if let Some(previous) = self.history.documents().last() {
+            let had_real_servers = |server: &VirtualServer| !server.real_servers.is_empty();
+            added.retain(|key| !previous.virtual_servers.get(key).is_some_and(had_real_servers));
+        }
         let mut groups = self.config.groups.iter();
         let only_adds = removed.is_empty()
             && self.revision > Revision(0)
             && groups.all(|(name, group)| next.groups.get(name) == Some(group));
-        let is_read = self.common_format() >= UNFINISHED_WORK;
+        let is_supported = self.common_format() >= UNFINISHED_WORK;
         let servers = &mut Arc::make_mut(&mut self.unfinished).new_servers;
         servers.retain(|key| !removed.contains(key));
-        if only_adds && is_read {
+        if only_adds && is_supported {
             let free = UNFINISHED_MAX.saturating_sub(servers.len());
             servers.extend(added.into_iter().take(free));
         }
@@ -83,13 +88,15 @@ impl State {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_model::{NodeId, Protocol, Role, Service, VirtualServer};
+    use leasehold_model::{NodeId, Protocol, RealServer, Role, Service};
 
     use super::*;
     use crate::state::{Command, Entry, Member, Note};
 
     fn server(port: u16) -> VirtualServer {
-        VirtualServer::new(Service::Address(([192, 0, 2, 1], port).into()), Protocol::Tcp)
+        let service = Service::Address(([192, 0, 2, 1], port).into());
+        let real_servers = vec![RealServer::new(([10, 0, 0, 1], port).into())];
+        VirtualServer { real_servers, ..VirtualServer::new(service, Protocol::Tcp) }
     }
 
     fn cluster(format: u8) -> State {
@@ -115,6 +122,7 @@ mod tests {
         assert_eq!(apply(state, &[1, 2, 3]), [key(2), key(3)].into());
         assert_eq!(run(state, Command::Work(WorkChange::Served([key(2)].into()))), [key(3)].into());
         assert_eq!(apply(state, &[1, 2, 4]), [].into(), "it may replace the removed server");
+        assert_eq!(apply(state, &[1, 2, 3, 4]), [].into(), "it is rolled back");
         assert_eq!(apply(state, &Vec::from_iter(1..200)).len(), UNFINISHED_MAX);
     }
 

@@ -108,7 +108,7 @@ pub enum Fact {
     KeepalivedRunning(Option<String>),
     AddressLost(Option<Problem>),
     /// The cluster file is invalid, or the cluster falls short of it.
-    ClusterFile(Option<Problem>),
+    ClusterFile(Option<Condition>),
     /// The cluster file is not what runs.
     FileNotApplied(Option<Condition>),
     /// What the calls for the spare vote show.
@@ -215,7 +215,7 @@ impl ReportWriter {
             Fact::ArbiterTest(found) => self.handle_arbiter(self.arbiter_calls.clone(), found),
             Fact::ArbiterNotice(code, found) => self.replace_found(&[code], found),
             Fact::DelaysFailback(delays) => set(&mut report.delays_failback, delays),
-            Fact::ClusterFile(why) => self.replace_of_member(Code::ClusterFile, why),
+            Fact::ClusterFile(found) => self.replace_found(&[Code::ClusterFile], found),
             Fact::Secret { fingerprint, fault } => {
                 let codes = [Code::WitnessSecret, Code::SecretsDiffer];
                 set(&mut report.secret_fingerprint, fingerprint)

@@ -1,4 +1,4 @@
-//! Finds out when a virtual server that was added has clients to lose. From then on, its lack of
+//! Finds out when a virtual server that was added has served clients. From then on, its lack of
 //! real servers is an outage, and no longer an operator's unfinished work.
 
 use std::cell::LazyCell;
@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 use leasehold_dataplane_core::service::Health;
-use leasehold_model::{Config, Protocol, ServerKey, Service, ServiceMatch, VirtualServer};
+use leasehold_model::{Config, PortSet, Protocol, ServerKey, Service, ServiceMatch, VirtualServer};
 use leasehold_raft_core::state::State;
 
 /// This director's findings on the servers that the replicated state calls new.
@@ -54,12 +54,14 @@ fn takes_clients(
     listeners: &[(Protocol, SocketAddr)],
 ) -> bool {
     config.service_matches(server).into_iter().any(|found| {
-        let ServiceMatch::Address { address, port } = found else { return false };
+        // Only the firewall knows whose packets get a mark.
+        let ServiceMatch::Address { address, port } = found else { return true };
         let all_ports = (Service::Address((address, 0).into()), server.protocol);
+        let ports = server.port_set();
+        let ports = ports.unwrap_or_else(|| PortSet::of_service(server.protocol, address, port));
         let is_listened_on = |(protocol, local): &(Protocol, SocketAddr)| {
-            (*protocol == server.protocol || server.extra_protocols.contains(protocol))
-                && (local.ip().is_unspecified() || local.ip() == address)
-                && (server.has_port_set() || [0, local.port()].contains(&port))
+            let ip = if local.ip().is_unspecified() { address } else { local.ip() };
+            ports.contains(*protocol, (ip, local.port()).into())
         };
         (port != 0 && config.virtual_servers.get(&all_ports).is_some())
             || listeners.iter().any(is_listened_on)

@@ -62,11 +62,11 @@ impl RealServerSummary {
             self.recovered_at.extend(server.map(|server| (key, now.after(check_cycle(server)))));
         }
         self.recovered_at.retain(|key, at| *at > now && !self.confirmed_at.contains_key(key));
-        let may_be_down = |name: &RealName, real: &RealServer| {
+        let is_expected_down = |name: &RealName, real: &RealServer| {
             new.contains(&name.server()) || real.is_out_of_service(state.overrides.get(name))
         };
         let fact = Fact::RealServers {
-            down: summary(&excerpt, &health, why, may_be_down),
+            down: summary(&excerpt, &health, why, is_expected_down),
             too_few: self.conditions(&config, new, now),
         };
         (self.health, self.config) = (health, config);
@@ -91,7 +91,7 @@ impl RealServerSummary {
         let (mut all, index) = (BTreeMap::<String, Condition>::new(), OnceCell::new());
         let keys = self.confirmed_at.keys().chain(self.recovered_at.keys());
         let importance = |found: &Condition| {
-            (found.severity > Severity::Notice && !found.is_expected, found.severity)
+            (found.code == Code::TooFewRealServers && !found.is_expected, found.severity)
         };
         let mut worst = BTreeMap::new();
         for server in keys.filter_map(|key| config.virtual_servers.get(key)) {
@@ -144,7 +144,7 @@ fn summary(
     config: &Config,
     health: &Health,
     why: impl Fn(&RealName) -> Option<String>,
-    may_be_down: impl Fn(&RealName, &RealServer) -> bool,
+    is_expected_down: impl Fn(&RealName, &RealServer) -> bool,
 ) -> Down {
     let (mut failed, mut expected, mut count) = (Vec::new(), Vec::new(), 0_u32);
     for server in &config.virtual_servers {
@@ -152,7 +152,7 @@ fn summary(
             count = count.saturating_add(1);
             if failed.len() < Down::NAMED_MAX {
                 let name = RealName::new(server, real.address);
-                if may_be_down(&name, real) { expected.push(name) } else { failed.push(name) }
+                if is_expected_down(&name, real) { expected.push(name) } else { failed.push(name) }
             }
         }
     }
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_be_down_hides_no_failure() {
+    fn what_is_expected_hides_no_failure() {
         let mut config = config(2, 40);
         config.instances.insert("web".to_owned(), Instance::new(1, "eth0"));
         let keys = Vec::from_iter(config.virtual_servers.iter().map(VirtualServer::key));

@@ -1,6 +1,6 @@
 //! Writes an alert. The subject says what clients feel, and the body what has happened and why.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{Code, HealthVerdict, Severity};
 use leasehold_raft_core::state::{Alert, Cause, Event, EventKind, SUBJECTS, State};
@@ -43,6 +43,8 @@ pub(super) struct Situation<'a, 'b> {
     pub(super) excused: &'b [Fault<'a>],
     /// The faults of the previous alert.
     pub(super) told: &'b Faults,
+    /// See [`Observation::hidden`].
+    pub(super) hidden: BTreeMap<String, String>,
 }
 
 impl Situation<'_, '_> {
@@ -57,13 +59,13 @@ impl Situation<'_, '_> {
         let ended = self.told.keys().filter(|key| !keys.contains_key(*key));
         let ended = Vec::from_iter(ended.filter_map(|key| key.strip_prefix(OUTAGE_OF)));
         let (events, causes) = (self.recent_moves(), conditions_of(self.faults.iter().copied()));
-        let summary = match (causes.first(), keys.keys().next()) {
+        let summary = match (causes.first(), self.hidden.values().next()) {
             (Some(first), _) => first.cause(),
-            (None, Some(hidden)) => format!("not known to be repaired: {hidden}"),
+            (None, Some(member)) => format!("{member} is absent, and had a fault before"),
             (None, None) => "well again".to_owned(),
         };
-        let returns = ended.iter().take(EVENTS_MAX).filter(|_| verdict == HealthVerdict::Down);
-        let mut lines = Vec::from_iter(returns.filter_map(|name| self.service_of(name)));
+        let restored = ended.iter().take(EVENTS_MAX).filter(|_| verdict == HealthVerdict::Down);
+        let mut lines = Vec::from_iter(restored.filter_map(|name| self.service_of(name)));
         lines.extend(events.iter().map(|event| {
             let text = shortened(&describe_event(event).text, EVENT_BYTES);
             format!("{}: {text}", time_of_day(event.at_unix_ms))
@@ -71,7 +73,11 @@ impl Situation<'_, '_> {
         lines.extend(self.explain(causes));
         // The headline may count a fault that is not told.
         lines.extend((verdict == health.verdict).then(|| health.headline.clone()));
-        let subject = (state.common_format() >= SUBJECTS).then(|| self.subject(&ended, &events));
+        let is_supported = state.common_format() >= SUBJECTS;
+        let (subject, reporters) = match is_supported {
+            true => (self.subject(&ended, &events), self.reporters()),
+            false => Default::default(),
+        };
         Alert {
             number: log.next_number(),
             first_unknown: state.alerts.next_number(),
@@ -80,13 +86,24 @@ impl Situation<'_, '_> {
             unix_ms,
             verdict,
             is_own_view: self.seen.has(Code::NoQuorum),
-            subject: subject.unwrap_or_default(),
+            subject,
+            reporters,
             summary: shortened(&summary, SUMMARY_BYTES),
             lines,
             faults: keys,
             undelivered: Channel::all(&state.config.global.alerts).into_keys().collect(),
             omits_local_channels: false,
         }
+    }
+
+    fn reporters(&self) -> BTreeMap<String, String> {
+        let mut all: BTreeMap<&String, BTreeSet<&str>> = BTreeMap::new();
+        for fault in self.faults.iter().filter(|fault| fault.verdict == HealthVerdict::Degraded) {
+            all.entry(&fault.key).or_default().extend(fault.member);
+        }
+        let single = all.into_iter().filter(|(_, members)| members.len() == 1);
+        let single = single.map(|(key, members)| (key.clone(), members.into_iter().collect()));
+        single.chain(self.hidden.clone()).collect()
     }
 
     /// The causes, the remedy of the first, and the work that is under way.
@@ -159,24 +176,29 @@ impl Situation<'_, '_> {
     fn outage(&self) -> Option<String> {
         let Observation { node, state, others_may_serve, .. } = *self.seen;
         let down = || self.faults.iter().filter(|fault| fault.verdict == HealthVerdict::Down);
-        let (name, count, reserve) = match down().find(|fault| fault.instance.is_none()) {
+        let (name, count, qualifier) = match down().find(|fault| fault.instance.is_none()) {
             Some(fault) => {
                 let is_certain = fault.condition.code == Code::NoQuorum && !others_may_serve;
-                let reserve = (!is_certain).then(|| format!(", as far as {node} can tell"));
+                let qualifier = (!is_certain).then(|| format!(", as far as {node} can tell"));
                 let all = &state.config.instances;
-                (all.keys().next()?.as_str(), all.len(), reserve)
+                (all.keys().next()?.as_str(), all.len(), qualifier)
             }
             None => {
                 let latest = down().min_by_key(|fault| self.told.contains_key(&fault.key))?;
                 let all = BTreeSet::from_iter(down().map(|fault| fault.instance));
                 let is_held = all.len() == 1 && latest.condition.code != Code::InstanceUnserved;
                 let holders = self.holders_of(latest.instance?).filter(|_| is_held);
-                let reserve = holders.map(|holders| format!(", although held by {holders}"));
-                (latest.instance?, all.len(), reserve)
+                // The other virtual servers of the instance may work.
+                let is_partial = latest.condition.code == Code::TooFewRealServers
+                    && state.config.virtual_servers.len() > 1;
+                let extent = if is_partial { " in full" } else { "" };
+                let qualifier =
+                    holders.map(|holders| format!("{extent}, although held by {holders}"));
+                (latest.instance?, all.len(), qualifier)
             }
         };
         let verb = if count > 1 { format!("and {} more are", count - 1) } else { "is".to_owned() };
-        Some(format!("{} {verb} not served{}", self.with_vip(name)?, reserve.unwrap_or_default()))
+        Some(format!("{} {verb} not served{}", self.with_vip(name)?, qualifier.unwrap_or_default()))
     }
 
     /// Says who serves an instance that this alert does not call down. `None` if it was removed.
@@ -187,7 +209,7 @@ impl Situation<'_, '_> {
         let service = match self.holders_of(name) {
             _ if is_down => "is not served at this moment".to_owned(),
             Some(holders) => format!("is served by {holders}"),
-            None => "is left to another router".to_owned(),
+            None => "is held by no director".to_owned(),
         };
         Some(format!("{} {service}", self.with_vip(name)?))
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use leasehold_model::{Alerts, Code, HealthVerdict, Tag};
-use leasehold_raft_core::state::{AlertLog, State};
+use leasehold_raft_core::state::{Alert, AlertLog, State};
 
 use crate::lease::member::awaits_takeover;
 use crate::observability::cluster_health::{ClusterHealth, ListedCondition};
@@ -36,6 +36,8 @@ pub(super) struct Fault<'a> {
     pub(super) verdict: HealthVerdict,
     /// The instance whose outage this is.
     pub(super) instance: Option<&'a str>,
+    /// The member that reports the fault, unless it is an outage or concerns no member.
+    pub(super) member: Option<&'a str>,
     /// Names the operator's unfinished work that explains the fault.
     pub(super) work: Option<String>,
     pub(super) condition: &'a ListedCondition,
@@ -65,24 +67,36 @@ impl<'a> Observation<'a> {
         all.flat_map(|found| self.faults_of(found)).collect()
     }
 
-    /// Whether the fault is that of a drained director that is away, and so can't report it.
-    pub(super) fn is_hidden_by_reboot(&self, key: &str) -> bool {
-        let absences = self.health.conditions.iter();
-        let absences = absences.filter(|found| found.code == Code::MemberUnreachable);
-        let mut absent = absences.flat_map(|found| &found.members);
-        absent.any(|member| self.is_drained(member) && key.ends_with(&format!(" on {member}")))
+    /// The latest alert, and the leader's latest of the incident. A member's own view lacks the
+    /// faults that only a leader knows, but it does not end them.
+    pub(super) fn open_alerts(&self) -> impl Iterator<Item = &'a Alert> {
+        let latest_first = self.log.alerts().iter().rev().map(AsRef::as_ref);
+        let mut incident =
+            latest_first.take_while(|alert: &&Alert| alert.verdict != HealthVerdict::Ok);
+        let latest = incident.clone().next();
+        latest.into_iter().chain(incident.find(|alert| !alert.is_own_view))
+    }
+
+    /// The told faults that nobody can report, since their only reporter is absent, with that member.
+    pub(super) fn hidden(&self) -> BTreeMap<String, String> {
+        let is_absent = |member: &String| {
+            let mut all = self.health.conditions.iter();
+            all.any(|found| found.code == Code::MemberUnreachable && found.members.contains(member))
+        };
+        let all = self.open_alerts().flat_map(|alert| alert.reporters.clone());
+        all.filter(|(_, member)| is_absent(member)).collect()
     }
 
     /// Without a quorum, no leader has weighed the member's lesser conditions, which may be no
     /// faults at all. An instance that keepalived still serves is keepalived's to report on.
     fn counts(&self, found: &ListedCondition) -> bool {
-        let is_keepaliveds = || {
+        let is_served_by_keepalived = || {
             !found.instances.is_empty()
                 && found.instances.iter().all(|name| awaits_takeover(self.state, name))
         };
         match HealthVerdict::of(found.severity) {
             HealthVerdict::Ok => false,
-            HealthVerdict::Degraded if is_keepaliveds() => false,
+            HealthVerdict::Degraded if is_served_by_keepalived() => false,
             HealthVerdict::Degraded => {
                 !self.has(Code::NoQuorum)
                     || found.code.has(Tag::Uninformed)
@@ -95,7 +109,10 @@ impl<'a> Observation<'a> {
     fn faults_of(&self, condition: &'a ListedCondition) -> Vec<Fault<'a>> {
         let ListedCondition { code, instances, members, subject, is_expected, .. } = condition;
         let verdict = HealthVerdict::of(condition.severity);
-        let fault = |key, work| Fault { key, verdict, instance: None, work, condition };
+        let fault =
+            |key, work| Fault { key, verdict, instance: None, member: None, work, condition };
+        let reported =
+            |member: &'a String, key, work| Fault { member: Some(member), ..fault(key, work) };
         let kind = format!("{} {}", verdict.keyword(), code.name());
         if *is_expected && !instances.is_empty() {
             // No client has lost anything, so this is no outage even when it is told.
@@ -114,18 +131,20 @@ impl<'a> Observation<'a> {
             let key = if subject.is_empty() { kind } else { format!("real server {subject}") };
             let work =
                 |member| is_expected.then(|| key.clone()).or(self.work_on(member, condition));
-            members.iter().map(|member| fault(key.clone(), work(member))).collect()
+            members.iter().map(|member| reported(member, key.clone(), work(member))).collect()
         } else if members.is_empty() {
             vec![fault(kind, None)]
         } else {
-            let of = |member| fault(format!("{kind} on {member}"), self.work_on(member, condition));
+            let of = |member| {
+                reported(member, format!("{kind} on {member}"), self.work_on(member, condition))
+            };
             members.iter().map(of).collect()
         }
     }
 
     /// The work on a member that explains its condition.
     fn work_on(&self, member: &String, found: &ListedCondition) -> Option<String> {
-        if [Code::FileNotApplied, Code::ClusterFile].contains(&found.code) {
+        if found.code == Code::FileNotApplied || found.is_expected {
             return Some(format!("cluster file of {member}"));
         }
         // A drained director without a quorum may be the last that can tell of an outage.

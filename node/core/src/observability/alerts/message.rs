@@ -147,7 +147,13 @@ fn labels_of(alert: &Alert) -> Vec<Labels> {
         labels.insert("fault".to_owned(), fault.to_owned());
         Some(labels)
     };
-    alert.faults.iter().filter_map(of_fault).collect()
+    // A worse fault is flapping, and is told again when it returns.
+    alert
+        .faults
+        .iter()
+        .filter(|(_, verdict)| **verdict <= alert.verdict)
+        .filter_map(of_fault)
+        .collect()
 }
 
 fn labels(name: &str, severity: &str, cluster: &str, node: Option<&str>) -> Labels {

@@ -17,7 +17,7 @@ mod unfinished;
 mod watch;
 
 use leasehold_model::NodeId;
-use leasehold_raft_core::state::{ALERTS, AlertLog, State};
+use leasehold_raft_core::state::{ALERTS, Alert, AlertLog, State};
 
 pub use candidates::{Candidate, candidates};
 pub use channel::{Channel, HAND_OVER_WITHIN, PostFormat, webhook_name};
@@ -44,4 +44,14 @@ pub fn is_sender(state: &State, node: NodeId, leads: bool, unrecorded: &AlertLog
             .alerts()
             .last()
             .is_some_and(|last| !last.faults.is_empty() || !last.undelivered.is_empty())
+}
+
+/// Whether a member that has a quorum again may drop this alert of its own: it is drained, and could
+/// tell nobody. Its network was down, as it is for a while after a reboot.
+#[must_use]
+pub fn is_obsolete(alert: &Alert, state: &State) -> bool {
+    let mut channels = Channel::all(&state.config.global.alerts).into_keys();
+    alert.is_own_view
+        && state.node_named(&alert.node).is_some_and(|(_, member)| member.drained)
+        && channels.all(|name| alert.undelivered.contains(&name))
 }

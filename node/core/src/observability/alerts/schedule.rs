@@ -33,8 +33,8 @@ const REPLY_WITHIN: [Duration; 2] = [Duration::from_secs(30), Duration::from_sec
 pub struct Progress {
     /// How often the receiver has got the message without replying.
     pub unanswered: usize,
-    /// The recipients of mail who have the message, or whom the relay refuses for good.
-    pub settled_recipients: BTreeSet<String>,
+    /// The recipients of mail who have the message.
+    pub reached: BTreeSet<String>,
 }
 
 impl Progress {
@@ -50,6 +50,8 @@ pub enum Attempt {
     /// The server has answered, and will answer the same again.
     Refused,
     Failed,
+    /// Some recipients have the mail, and the relay may take it for the others later.
+    Deferred,
     /// The receiver has got the message, and may be acting on it, but has not replied.
     Unanswered,
     Delivered,
@@ -116,8 +118,8 @@ impl Schedule {
         Some((alert.clone(), retried.map(|(_, progress)| progress).unwrap_or_default()))
     }
 
-    /// Returns whether the channel is done with `alert`. An alert that is refused, or has twice got
-    /// no reply, does not hold up a newer.
+    /// Returns whether the channel is done with `alert`. An alert that is refused or deferred, or has
+    /// twice got no reply, does not hold up a newer.
     pub fn handle_attempt(
         &mut self,
         (alert, mut progress): (Arc<Alert>, Progress),
@@ -129,7 +131,10 @@ impl Schedule {
         let is_latest = log.alerts().last().is_some_and(|last| last.is_same(&alert));
         let pause = match attempt {
             Attempt::Unanswered if !is_latest && progress.unanswered >= REPLY_WITHIN.len() => None,
-            Attempt::Failed | Attempt::Unanswered => Some(RETRY.delay(self.failures)),
+            Attempt::Deferred if !is_latest => None,
+            Attempt::Failed | Attempt::Deferred | Attempt::Unanswered => {
+                Some(RETRY.delay(self.failures))
+            }
             Attempt::Refused if is_latest => Some(RETRY_REFUSED_AFTER),
             Attempt::Refused | Attempt::Delivered => None,
         };

@@ -348,6 +348,28 @@ fn announcing_work_ends_no_alert() {
 }
 
 #[test]
+fn neither_a_members_own_view_nor_its_absence_ends_a_told_fault() {
+    let mut sender = Sender::new();
+    assert_eq!(sender.sees(&[(Code::RealServerDown, "ds3 a")], 20), [(10, Degraded)]);
+    sender.drain_ds3();
+    assert_eq!(sender.sees(&[DRAINED, LOST], 200), []);
+    assert_eq!(sender.sees(&[NO_QUORUM], 20), [(10, Down)]);
+    assert_eq!(sender.sees(&[DRAINED, (Code::RealServerDown, "ds3 a?")], 200), [(10, Degraded)]);
+}
+
+#[test]
+fn only_a_drained_member_drops_a_view_that_it_could_tell_nobody() {
+    let mut sender = Sender::new();
+    sender.sees(&[NO_QUORUM], 10);
+    let mut alert = sender.state.alerts.alerts()[0].clone();
+    assert!(!is_obsolete(&alert, &sender.state));
+    sender.apply(Command::Drain { node: NodeId(1), drained: true });
+    assert!(is_obsolete(&alert, &sender.state));
+    Arc::make_mut(&mut alert).undelivered.clear();
+    assert!(!is_obsolete(&alert, &sender.state));
+}
+
+#[test]
 fn a_failover_is_told_with_its_vip_its_move_and_one_remedy() {
     let mut sender = Sender::new();
     sender.grant(2, 2, Cause::Expired);

@@ -58,7 +58,8 @@ impl WorkTimers {
     }
 
     pub(super) fn is_overdue(&self, work: &str, unix_ms: u64) -> bool {
-        let since = self.since_unix_ms.get(work);
+        // Work beyond the limit of the list goes with the oldest.
+        let since = self.since_unix_ms.get(work).or_else(|| self.since_unix_ms.values().min());
         since.is_some_and(|since| unix_ms.saturating_sub(*since) >= OVERDUE_AFTER_MINUTES * 60_000)
     }
 }

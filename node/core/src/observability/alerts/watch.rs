@@ -58,9 +58,10 @@ impl FaultWatch {
             return None;
         };
         let ((told_verdict, told), step) = (seen.told(), elapsed.min(Self::LONGEST_INTERVAL));
-        let (faults, excused) = self.sort_out(seen, &told, step);
-        let mut present = told.clone();
-        present.retain(|key, _| seen.is_hidden_by_reboot(key));
+        let (faults, excused) = self.split_excused(seen, &told, step);
+        let hidden = seen.hidden();
+        let mut present =
+            Faults::from_iter(hidden.keys().map(|key| (key.clone(), HealthVerdict::Degraded)));
         present.extend(faults.iter().map(|fault| (fault.key.clone(), fault.verdict)));
         let worst = present.values().copied().max().unwrap_or(HealthVerdict::Ok);
         self.rewind_absent(&present, elapsed);
@@ -92,7 +93,8 @@ impl FaultWatch {
         }
         self.ages.retain(|key, _| !self.absences.contains_key(key));
         let faults = faults.iter().filter(|fault| present.contains_key(&fault.key)).collect();
-        let mut alert = Situation { seen, faults, excused: &excused, told: &told }.alert(present);
+        let mut alert =
+            Situation { seen, faults, excused: &excused, told: &told, hidden }.alert(present);
         alert.faults.extend(flapping);
         Some(alert)
     }
@@ -104,7 +106,7 @@ impl FaultWatch {
     }
 
     /// The faults that count, and those that unfinished work excuses.
-    fn sort_out<'a>(
+    fn split_excused<'a>(
         &mut self,
         seen: &Observation<'a>,
         told: &Faults,
@@ -122,7 +124,8 @@ impl FaultWatch {
             self.work.as_ref().is_some_and(|timers| timers.is_overdue(work, seen.unix_ms))
         };
         let (mut faults, excused): (Vec<_>, Vec<_>) = all.into_iter().partition(|fault| {
-            told.contains_key(&fault.key) || fault.work.as_ref().is_none_or(is_overdue)
+            fault.work.as_ref().is_none_or(is_overdue)
+                || seen.open_alerts().any(|alert| alert.faults.contains_key(&fault.key))
         });
         limit_keys(&mut faults, told);
         (faults, excused)

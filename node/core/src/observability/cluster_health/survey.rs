@@ -12,7 +12,7 @@ use leasehold_raft_core::state::{State, UNFINISHED_WORK};
 use super::tracked_items::{GroupItems, Meaning};
 use super::{Collector, LeaderFindings};
 use crate::observability::margin::{DirectorMargin, Loss, Takeover, missed_voter};
-use crate::observability::real_servers::{UNPROVEN, may_be_down};
+use crate::observability::real_servers::{UNPROVEN, is_expected_down};
 use crate::placement::{
     Candidacy, Clients, Director, Foreign, Lag, PlacementSlot, member_conditions,
 };
@@ -176,12 +176,12 @@ fn real_servers(
             format!("real server {} of {} is down: {why}", name.address, name.virtual_server());
         let severity = if why == UNPROVEN { Severity::Notice } else { Severity::Warning };
         let condition = Condition::new(Code::RealServerDown, text).with_severity(severity);
-        condition.about(name.to_string()).expected_if(may_be_down(state, name))
+        condition.about(name.to_string()).expected_if(is_expected_down(state, name))
     });
     let more = (down.unnamed > 0).then(|| format!("{} more real servers are down", down.unnamed));
     // A director names first those that should be up. During an upgrade it may not.
     let are_expected = state.common_format() >= UNFINISHED_WORK
-        && down.named.keys().any(|name| may_be_down(state, name));
+        && down.named.keys().any(|name| is_expected_down(state, name));
     let more = more.map(|why| Condition::new(Code::RealServerDown, why).expected_if(are_expected));
     named.chain(more).collect()
 }

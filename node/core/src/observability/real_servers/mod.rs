@@ -15,7 +15,7 @@ pub const UNPROVEN: &str = "no health check has passed yet";
 
 /// Whether an operator has taken the real server out of service, or has yet to put it in.
 #[must_use]
-pub fn may_be_down(state: &State, name: &RealName) -> bool {
+pub fn is_expected_down(state: &State, name: &RealName) -> bool {
     let real = state.config.real_server(name);
     state.unfinished.new_servers.contains(&name.server())
         || real.is_some_and(|(_, real)| real.is_out_of_service(state.overrides.get(name)))

@@ -153,9 +153,9 @@ fn to_result(node: &str, channel: &str, result: anyhow::Result<()>) -> AlertResu
     AlertResult {
         node: node.to_owned(),
         channel: channel.to_owned(),
-        refused: result.as_ref().is_err_and(anyhow::Error::is::<Refused>),
+        refused: result.as_ref().is_err_and(Refused::is_in),
         unanswered: result.as_ref().is_err_and(anyhow::Error::is::<Unanswered>),
-        settled_recipients: partly_sent.iter().flat_map(|sent| sent.settled.clone()).collect(),
+        reached_recipients: partly_sent.iter().flat_map(|sent| sent.reached.clone()).collect(),
         error: result.err().map(|error| format!("{error:#}")),
     }
 }

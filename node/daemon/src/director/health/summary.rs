@@ -53,7 +53,7 @@ pub(crate) async fn run(mut inputs: Inputs) {
         inputs.reasons.mark_unchanged();
         let health = inputs.health.borrow_and_update().clone();
         let state = seen.insert(inputs.state.borrow_and_update().clone());
-        // Without the list, a program's port may be taken for a new one.
+        // If the kernel can't list them, no program counts as listening.
         new.update(state, &health, || connections::listeners().unwrap_or_default());
         wake::if_changed(&inputs.served, new.served.clone());
         let why = |name: &RealName| inputs.reasons.borrow().get(name).cloned();
@@ -66,7 +66,7 @@ pub(crate) async fn run(mut inputs: Inputs) {
     }
 }
 
-/// These change the summary, although they need not change the health.
+/// Compares the parts of the state that change the summary without changing the health.
 fn has_same_work(before: &State, now: &State) -> bool {
     before.unfinished.new_servers == now.unfinished.new_servers && before.overrides == now.overrides
 }

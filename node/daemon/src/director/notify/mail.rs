@@ -96,7 +96,7 @@ impl Mailed {
 /// A stopping daemon waits for this function. So once the queue is closed, each mail is tried only
 /// once, and the remaining mails are dropped if the relay does not respond.
 pub(super) async fn run(mails: Arc<Queue<Mail>>, delivery: Delivery) {
-    while let Some(Mail { content: mail, until }) = mails.pop().await {
+    while let Some(Mail { content: mut mail, until }) = mails.pop().await {
         for pause in RETRY.delays() {
             let Some(sent) = mails.run_unless_closed(delivery.mail(&mail)).await else {
                 tracing::warn!(
@@ -108,7 +108,12 @@ pub(super) async fn run(mails: Arc<Queue<Mail>>, delivery: Delivery) {
             };
             delivery.record(&mail.settings, "mail", &sent);
             let Err(error) = sent else { break };
-            let is_final = error.is::<Refused>() || error.is::<PartlySent>();
+            mail.reached.extend(
+                error.downcast_ref::<PartlySent>().iter().flat_map(|sent| sent.reached.clone()),
+            );
+            // A deferred recipient must not hold up the others' next mail.
+            let is_final =
+                Refused::is_in(&error) || (!mail.reached.is_empty() && !mails.is_empty());
             if is_final || mails.is_closed() || Instant::now() + pause > until {
                 Sink::Mail.failed();
                 tracing::warn!("the mail `{}` was not sent: {error:#}", mail.subject);

@@ -77,6 +77,10 @@ impl<T> Queue<T> {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.state().waiting.is_empty()
+    }
+
     pub(super) fn is_closed(&self) -> bool {
         self.state().closed
     }

@@ -8,24 +8,27 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-/// How long a mail waits for the lookup, at first and once the name is known. The resolver may be
-/// behind a VIP.
+/// How long the first lookup is awaited, and how long the others. The resolver may be behind a VIP.
 const FIRST_WITHIN: Duration = Duration::from_secs(2);
 const AGAIN_WITHIN: Duration = Duration::from_millis(100);
 
 /// All clones share the last known name.
 #[derive(Clone, Default)]
-pub(super) struct HostName(watch::Sender<Option<String>>);
+pub(super) struct HostName {
+    known: watch::Sender<Option<String>>,
+    was_awaited: watch::Sender<bool>,
+}
 
 impl HostName {
     /// `None` if the host has no name with a domain.
     pub(super) async fn get(&self) -> Option<String> {
-        let known = self.0.clone();
-        let limit = if known.borrow().is_some() { AGAIN_WITHIN } else { FIRST_WITHIN };
+        let known = self.known.clone();
+        let limit = if *self.was_awaited.borrow() { AGAIN_WITHIN } else { FIRST_WITHIN };
         // An answer that comes too late for this mail serves the next.
         let lookup = spawn_blocking(move || look_up().map(|name| known.send_replace(Some(name))));
         drop(timeout(limit, lookup).await);
-        self.0.borrow().clone()
+        self.was_awaited.send_replace(true);
+        self.known.borrow().clone()
     }
 }
 

@@ -5,7 +5,7 @@ mod post;
 mod relay;
 mod smtp;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::Path;
@@ -43,11 +43,20 @@ pub(crate) struct Unanswered(Duration);
 
 /// The error of a mail that only some recipients have got.
 #[derive(Debug, thiserror::Error)]
-#[error("the other recipients got the mail, but not {why}")]
+#[error("the mail did not reach {why}")]
 pub(crate) struct PartlySent {
-    /// Those who have the mail, and those whom the relay refuses for good.
-    pub(crate) settled: BTreeSet<String>,
+    /// The recipients who got it in this attempt.
+    pub(crate) reached: Vec<String>,
+    /// The relay refuses all others for good.
+    is_final: bool,
     why: String,
+}
+
+impl Refused {
+    /// Whether another attempt would end with the same error.
+    pub(crate) fn is_in(error: &anyhow::Error) -> bool {
+        error.is::<Self>() || error.downcast_ref::<PartlySent>().is_some_and(|sent| sent.is_final)
+    }
 }
 
 /// All clones share the known addresses and the record of failures.
@@ -75,9 +84,11 @@ impl Delivery {
         self.update(|all| {
             let count = all.remove(channel).map_or(0, |(count, _)| count);
             if let Err(error) = result {
-                let why = format!("sending by {channel} keeps failing: {error:#}");
-                // Such a mail is not tried often enough to count up.
-                let least = if error.is::<PartlySent>() { FAILING_AFTER } else { 0 };
+                let (why, least) = match error.is::<PartlySent>() {
+                    // Such a mail may not be retried, so report it at once.
+                    true => (format!("{error:#}"), FAILING_AFTER),
+                    false => (format!("sending by {channel} keeps failing: {error:#}"), 0),
+                };
                 all.insert(channel.to_owned(), (count.saturating_add(1).max(least), why));
             }
         });

@@ -7,7 +7,7 @@ use base64::prelude::{BASE64_STANDARD, Engine};
 use hyper::{Request, StatusCode, Uri, header};
 use leasehold_model::SecretUrl;
 use percent_encoding::percent_decode_str;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::{Delivery, Refused, Unanswered, read_secret};
 use crate::support::http::{Connection, proxy};
@@ -15,6 +15,9 @@ use crate::support::http::{Connection, proxy};
 /// The limits for the DNS lookup and the handshakes.
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
 const CONNECT_BY_PROXY_WITHIN: Duration = Duration::from_secs(15);
+
+/// A gateway that gives up after this long has probably waited for a slow receiver.
+const SLOW_AFTER: Duration = Duration::from_secs(3);
 
 pub(crate) struct Post {
     /// Added to the URL's path, unless that ends with it.
@@ -62,8 +65,15 @@ impl Delivery {
         let url = timeout(CONNECT_WITHIN, read_url(url)).await.context("reading the URL")??;
         let request = post.request(&url)?;
         let (mut connection, peer) = self.connect(request.uri()).await?;
+        let sent_at = Instant::now();
         let reply = timeout(reply_within, connection.exchange(request, None)).await;
-        let status = reply.map_err(|_| Unanswered(reply_within))??.status;
+        let status = reply.map_err(|_| Unanswered(reply_within))?.map(|reply| reply.status);
+        let is_given_up =
+            status.as_ref().ok().is_none_or(|got| *got == StatusCode::GATEWAY_TIMEOUT);
+        if is_given_up && sent_at.elapsed() >= SLOW_AFTER {
+            return Err(Unanswered(Duration::from_secs(sent_at.elapsed().as_secs())).into());
+        }
+        let status = status?;
         let why = format!("{peer} replied with HTTP status {status}");
         match status {
             _ if status.is_success() => Ok(()),
@@ -73,8 +83,8 @@ impl Delivery {
         }
     }
 
-    /// The proxy is the second choice, since it may refuse or swallow what is meant for a server
-    /// in the own network. Also says who will reply.
+    /// The proxy is the second choice, since it may refuse or drop what is meant for a server
+    /// in the local network. Also says who will reply.
     async fn connect(&self, url: &Uri) -> anyhow::Result<(Connection, &'static str)> {
         let error = match within(CONNECT_WITHIN, self.client.open(url, false)).await {
             Ok(connection) => return Ok((connection, "the server")),
@@ -82,7 +92,8 @@ impl Delivery {
         };
         let Some(proxy) = proxy::for_url(url) else { return Err(error) };
         let opened = within(CONNECT_BY_PROXY_WITHIN, self.client.open_by_proxy(url, &proxy)).await;
-        let opened = opened.map_err(|by_proxy| anyhow!("{error:#}; by the proxy: {by_proxy:#}"))?;
+        let opened =
+            opened.map_err(|by_proxy| anyhow!("{error:#}; through the proxy: {by_proxy:#}"))?;
         Ok((opened, "the server or the proxy"))
     }
 }

@@ -1,5 +1,6 @@
 //! Sends a mail through the relay, with TLS and a login if those are configured.
 
+use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
@@ -37,9 +38,18 @@ pub(crate) struct Mail {
     /// Some providers refuse a mail without an id.
     id: u128,
     date: SystemTime,
-    /// Set if the mail is an alert.
-    urgent: Option<Progress>,
+    limits: Limits,
+    /// The recipients who have the mail already.
+    pub(crate) reached: BTreeSet<String>,
     pub(crate) settings: Alerts,
+}
+
+struct Limits {
+    connect: Duration,
+    /// For all steps before the message.
+    submit: Duration,
+    /// For the reply to the message.
+    reply: Duration,
 }
 
 /// The relay's replies to the recipients of a mail.
@@ -59,6 +69,8 @@ impl Mail {
     ) -> anyhow::Result<Self> {
         let router = global.router_id.get(node).map_or(node, String::as_str);
         let settings = global.alerts.clone();
+        let step =
+            Duration::from_millis(settings.smtp_connect_timeout_ms.unwrap_or(STEP_MS).into());
         let recipients =
             settings.notification_email.iter().map(|to| Ok((to.clone(), mailbox(to)?)));
         Ok(Self {
@@ -69,14 +81,17 @@ impl Mail {
             recipients: recipients.collect::<anyhow::Result<_>>()?,
             id: rand::random(),
             date: SystemTime::now(),
-            urgent: None,
+            limits: Limits { connect: step, submit: step * STEPS, reply: step },
+            reached: BTreeSet::new(),
             settings,
         })
     }
 
     /// Gives up early on a relay that is out of reach, since another member may reach it.
     pub(crate) fn urgent(self, progress: &Progress) -> Self {
-        Self { urgent: Some(progress.clone()), ..self }
+        let submit = self.limits.submit.min(HAND_OVER_WITHIN);
+        let limits = Limits { connect: ROUND_TRIP, submit, reply: progress.reply_within() };
+        Self { limits, reached: progress.reached.clone(), ..self }
     }
 
     fn message(&self, host_name: Option<&str>) -> anyhow::Result<Message> {
@@ -95,34 +110,16 @@ impl Mail {
         Ok(message.body(self.body.clone())?)
     }
 
-    /// The limits for the connection, for all steps before the message, and for the reply to that.
-    fn limits(&self) -> [Duration; 3] {
-        let step = self.settings.smtp_connect_timeout_ms.unwrap_or(STEP_MS);
-        let step = Duration::from_millis(step.into());
-        match &self.urgent {
-            Some(progress) => {
-                [ROUND_TRIP, HAND_OVER_WITHIN.min(step * STEPS), progress.reply_within()]
-            }
-            None => [step, step * STEPS, step],
-        }
-    }
-
-    fn is_settled(&self, to: &str) -> bool {
-        self.urgent.as_ref().is_some_and(|progress| progress.settled_recipients.contains(to))
-    }
-
     fn outcome(&self, Recipients { accepted, mut failed }: Recipients) -> anyhow::Result<()> {
         // If a later attempt can help anybody, that is the error.
         failed.sort_by_key(|(_, error)| !error.is::<Refused>());
-        let is_refused = |(_, error): &&(String, anyhow::Error)| error.is::<Refused>();
-        let refused = Vec::from_iter(failed.iter().filter(is_refused).map(|(to, _)| to.clone()));
         let names = Vec::from_iter(failed.iter().map(|(to, _)| to.as_str())).join(", ");
         let Some((_, error)) = failed.pop() else { return Ok(()) };
-        if accepted.is_empty() && !self.recipients.iter().any(|(to, _)| self.is_settled(to)) {
+        if accepted.is_empty() && self.reached.is_empty() {
             return Err(error);
         }
-        let settled = accepted.into_iter().chain(refused).collect();
-        Err(PartlySent { settled, why: format!("{names}: {error:#}") }.into())
+        let (is_final, why) = (error.is::<Refused>(), format!("{names}: {error:#}"));
+        Err(PartlySent { reached: accepted, is_final, why }.into())
     }
 }
 
@@ -134,9 +131,10 @@ impl Delivery {
     pub(crate) async fn mail(&self, mail: &Mail) -> anyhow::Result<()> {
         let (host, port) =
             mail.settings.smtp_server.as_ref().context("smtp_server is not set")?.host_and_port();
-        let [_, limit, reply_within] = mail.limits();
+        let Limits { submit: limit, reply: reply_within, .. } = mail.limits;
+        let host_name = self.host_name.get().await;
         let send = async {
-            let submitted = timeout(limit, self.submit(mail, &host, port)).await;
+            let submitted = timeout(limit, self.submit(mail, (&host, port), host_name)).await;
             let (mut relay, recipients) =
                 submitted.map_err(|_| anyhow!("it did not accept the mail within {limit:?}"))??;
             if !recipients.accepted.is_empty() {
@@ -153,15 +151,14 @@ impl Delivery {
     async fn submit(
         &self,
         mail: &Mail,
-        host: &str,
-        port: u16,
+        server: (&str, u16),
+        host_name: Option<String>,
     ) -> anyhow::Result<(Relay, Recipients)> {
-        let host_name = self.host_name.get().await;
         let message = mail.message(host_name.as_deref())?;
-        let mut relay = self.greet(mail, (host, port), host_name).await?;
+        let mut relay = self.greet(mail, server, host_name).await?;
         relay.begin(&message).await?;
         let mut recipients = Recipients::default();
-        for (to, mailbox) in mail.recipients.iter().filter(|(to, _)| !mail.is_settled(to)) {
+        for (to, mailbox) in mail.recipients.iter().filter(|(to, _)| !mail.reached.contains(to)) {
             match relay.add_recipient(&mailbox.email).await {
                 Ok(()) => recipients.accepted.push(to.clone()),
                 Err(error) => recipients.failed.push((to.clone(), error)),
@@ -180,9 +177,9 @@ impl Delivery {
         (host, port): (&str, u16),
         host_name: Option<String>,
     ) -> anyhow::Result<Relay> {
-        let (settings, [connect_within, ..]) = (&mail.settings, mail.limits());
+        let settings = &mail.settings;
         let addresses = self.client.resolve(host, port).await?;
-        let stream = timeout(connect_within, self.client.connect(&addresses)).await;
+        let stream = timeout(mail.limits.connect, self.client.connect(&addresses)).await;
         let stream = stream.ok().context("the connection timed out")??;
         // A host without a full name gives its address (RFC 5321, 4.1.4).
         let hello = match (settings.smtp_helo_name.clone().or(host_name), stream.local_addr()?.ip())
@@ -213,33 +210,32 @@ impl Delivery {
 mod tests {
     use super::*;
 
-    /// The settled recipients, or whether the whole mail is refused. `replies` are those to the
-    /// recipients a, b and c, or 0 for a recipient who is settled already.
-    fn outcome(replies: [u16; 3]) -> Result<String, bool> {
+    /// Who has got the mail, and whether another attempt is useless. `replies` are those to the
+    /// recipients a, b and c, or 0 for a recipient who has the mail already.
+    fn outcome(replies: [u16; 3]) -> (Option<String>, bool) {
         let (mut global, mut progress, mut recipients) =
             (Global::default(), Progress::default(), Recipients::default());
         for (name, reply) in ["a", "b", "c"].into_iter().zip(replies) {
             let to = format!("{name}@example.org");
             global.alerts.notification_email.push(to.clone());
             match reply {
-                0 => drop(progress.settled_recipients.insert(to)),
+                0 => drop(progress.reached.insert(to)),
                 250 => recipients.accepted.push(to),
                 450 => recipients.failed.push((to, anyhow!("later"))),
                 _ => recipients.failed.push((to, Refused("never".to_owned()).into())),
             }
         }
         let mail = Mail::new("", "", "ds1", &global).unwrap().urgent(&progress);
-        match mail.outcome(recipients).unwrap_err().downcast::<PartlySent>() {
-            Ok(sent) => Ok(sent.settled.iter().map(|to| &to[..1]).collect()),
-            Err(error) => Err(error.is::<Refused>()),
-        }
+        let error = mail.outcome(recipients).unwrap_err();
+        let reached = error.downcast_ref::<PartlySent>().map(|sent| sent.reached.concat());
+        (reached.map(|all| all.replace("@example.org", "")), Refused::is_in(&error))
     }
 
     #[test]
-    fn only_a_deferred_recipient_is_left_for_later() {
-        assert_eq!(outcome([250, 450, 550]), Ok("ac".to_owned()));
-        assert_eq!(outcome([0, 450, 550]), Ok("c".to_owned()));
-        assert_eq!(outcome([550, 450, 550]), Err(false));
-        assert_eq!(outcome([550; 3]), Err(true));
+    fn a_mail_is_tried_again_only_if_some_recipient_is_deferred() {
+        assert_eq!(outcome([250, 450, 550]), (Some("a".to_owned()), false));
+        assert_eq!(outcome([0, 250, 550]), (Some("b".to_owned()), true));
+        assert_eq!(outcome([550, 450, 550]), (None, false));
+        assert_eq!(outcome([550; 3]), (None, true));
     }
 }

@@ -15,7 +15,7 @@ use tokio_rustls::rustls::{self, CertificateError};
 
 use super::Client;
 
-/// The host's authorities. They are read again after a refusal, since the operator may add one.
+/// The system's trusted certificates. They are read again after a refusal, since the operator may add one.
 static SYSTEM: Mutex<Option<TlsConnector>> = Mutex::const_new(None);
 
 impl Client {
@@ -52,7 +52,8 @@ impl Client {
 
     #[expect(clippy::wildcard_enum_match_arm, reason = "rustls may add more error variants")]
     fn explain(&self, why: &CertificateError) -> String {
-        let store = if self.ca_file.is_some() { "ca_file" } else { "the host's authorities" };
+        let store =
+            if self.ca_file.is_some() { "ca_file" } else { "the system's trusted certificates" };
         match why {
             CertificateError::UnknownIssuer | CertificateError::BadSignature => format!(
                 "its issuer is not trusted; add the issuer, or a self-signed certificate itself, \
@@ -60,7 +61,12 @@ impl Client {
             ),
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
                 "its subjectAltName lacks the server's name; for a self-signed certificate, give \
-                 `openssl req` the option `-addext subjectAltName=DNS:NAME`"
+                 `openssl req` the option `-addext subjectAltName=DNS:NAME`, or `IP:ADDRESS`"
+                    .to_owned()
+            }
+            CertificateError::InvalidPurpose => {
+                "it is an authority's; unless it is self-signed, a server's certificate needs \
+                 `basicConstraints=CA:FALSE`"
                     .to_owned()
             }
             other => other.to_string(),

@@ -41,7 +41,8 @@ pub(crate) async fn run(
     if service.view.is_director && local.path.exists() && service.state().revision == Revision(0) {
         // `wait` must not return before the first configuration.
         let why = "the cluster file is not applied yet";
-        report.send(Fact::ClusterFile(Some(Problem::new(why, "wait for this member to start"))));
+        let problem = Problem::new(why, "wait for this member to start");
+        report.send(Fact::ClusterFile(Some(Condition::new(Code::ClusterFile, problem))));
     }
     states.wait_for(|state| service.has_started(state)).await.ok()?;
     loop {
@@ -56,7 +57,7 @@ pub(crate) async fn run(
             Err(error) => (Some(error).filter(|_| service.view.is_director), None),
         };
         let is_pending = fault.is_some();
-        report.send(Fact::ClusterFile(fault.map(problem_of)));
+        report.send(Fact::ClusterFile(fault.map(condition_of)));
         report.send(Fact::FileNotApplied(difference));
         let next_poll = async {
             sleep(SHORTEST_INTERVAL).await;
@@ -72,12 +73,13 @@ pub(crate) async fn run(
     }
 }
 
-fn problem_of(error: anyhow::Error) -> Problem {
-    if let Some(refused) = error.downcast_ref::<RefusedFile>() {
-        return refused.problem();
-    }
-    let other = |error| Problem::new(format!("{error:#}"), "correct that on this member");
-    error.downcast().unwrap_or_else(other)
+/// An invalid file, and a list of members that differs from the cluster's, are unfinished edits.
+fn condition_of(error: anyhow::Error) -> Condition {
+    let refusal = error.downcast_ref::<RefusedFile>().map(RefusedFile::problem);
+    let edit = refusal.or_else(|| error.downcast_ref::<Problem>().cloned());
+    let other = || Problem::new(format!("{error:#}"), "correct that on this member");
+    let is_edit = edit.is_some();
+    Condition::new(Code::ClusterFile, edit.unwrap_or_else(other)).expected_if(is_edit)
 }
 
 impl ConfigService {

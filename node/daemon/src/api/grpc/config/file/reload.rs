@@ -181,21 +181,24 @@ fn with_arbiter_change(
     if dry_run {
         // On a terminal, a reload ends with its failed dry run.
         let remedy = "to take the changed arbiter even so, run `leasehold reload </dev/null`";
-        let mut answer = result.map_err(|status| {
-            Status::new(status.code(), format!("{}; {remedy}", status.message()))
-        })?;
+        let mut answer = result
+            .map_err(|status| reworded(&status, format!("{}; {remedy}", status.message())))?;
         answer.warnings.push(format!("by a plain reload, this director's arbiter is {change}"));
         return Ok(answer);
     }
     let line = format!("this director's arbiter was {change}");
     let mut answer = result.map_err(|status| {
-        Status::new(status.code(), format!("{line}, but the rest failed: {}", status.message()))
+        reworded(&status, format!("{line}, but the rest failed: {}", status.message()))
     })?;
     if !answer.changed {
         (answer.changed, answer.summary) = (true, String::new());
     }
     answer.changed_settings.push(line);
     Ok(answer)
+}
+
+fn reworded(status: &Status, message: String) -> Status {
+    Status::with_metadata(status.code(), message, status.metadata().clone())
 }
 
 /// A refusal ends up in the journal, so it shows only values that can't be secret.

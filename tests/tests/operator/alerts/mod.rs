@@ -1,15 +1,23 @@
 //! Alerts of the verdict, with the examples of the manual and real servers.
 
+mod channels;
+mod routine_work;
+
 use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use leasehold_lab::cluster::{Cluster, Plan, instance};
 use leasehold_lab::{Host, Process, Program, find_binary};
-use leasehold_tests::{Folder, INSTANCE, examples, next, root};
+use leasehold_tests::{Folder, INSTANCE, examples, root};
 
 const SERVER: &str = "192.168.1.77";
+const PROXY: &str = "http://leasehold:hunter2@192.168.1.77:3128";
 const NAMES: &str = "mail.example.org hooks.slack.com ntfy.sh monitor.example.org";
+const FILE: &str = "/etc/leasehold/cluster.toml";
+
+/// The tracked script fails on a director that has this file.
+const BROKEN: &str = "/etc/broken";
 const WITHIN: Duration = Duration::from_secs(60);
 
 /// Two directors and a witness. The client's host has all servers of the manual's examples.
@@ -21,10 +29,16 @@ struct AlertingCluster {
 
 impl AlertingCluster {
     fn start() -> Result<Self> {
-        let env = &[("SSL_CERT_FILE", "/etc/trusted.pem")];
+        let env = &[
+            ("SSL_CERT_FILE", "/etc/trusted.pem"),
+            ("https_proxy", PROXY),
+            ("http_proxy", PROXY),
+            ("no_proxy", "ntfy.sh"),
+        ];
         let cluster = Cluster::start(&Plan {
             directors: 2,
             witness: true,
+            cluster_file: true,
             env,
             ..Plan::new(find_binary()?)
         })?;
@@ -33,7 +47,7 @@ impl AlertingCluster {
             ["certificate", "key"].map(|name| folder.join(name).display().to_string());
         let request = format!(
             "req -x509 -newkey ed25519 -nodes -subj /CN=servers -out {certificate} -keyout {key} \
-             -addext basicConstraints=CA:FALSE -addext subjectAltName=DNS:{}",
+             -addext subjectAltName=DNS:{}",
             NAMES.replace(' ', ",DNS:")
         );
         cluster.client.run("openssl", &Vec::from_iter(request.split(' ')))?;
@@ -51,10 +65,24 @@ impl AlertingCluster {
         Ok(Self { servers, cluster, folder })
     }
 
-    fn apply(&self, alerts: &str) -> Result<usize> {
+    /// ds1 gets the VIP.
+    fn apply(&self, alerts: &str) -> Result<()> {
         let vip = instance(INSTANCE, 88, &["192.168.1.100".parse()?]);
-        self.cluster.apply("toml", &format!("{alerts}\n{vip}"))?;
-        Ok(self.cluster.settled(INSTANCE)?)
+        let tracking = format!(
+            "director.ds1.priority = 150\ntrack_script = {{ service = {{}} }}\n\
+             [script.service]\nscript = \"/usr/bin/test ! -e {BROKEN}\"\ntimeout_ms = 5000\n"
+        );
+        self.cluster.apply("toml", &format!("{alerts}\n{vip}{tracking}"))?;
+        self.cluster.settled_on(INSTANCE, 0)?;
+        self.cluster.eventually_prints(0, &["health"], "survives 1 more failure")?;
+        Ok(())
+    }
+
+    fn set_broken(&self, director: usize, is_broken: bool) -> Result<()> {
+        self.cluster.nodes()[director]
+            .host
+            .run(if is_broken { "touch" } else { "rm" }, &[BROKEN])?;
+        Ok(())
     }
 
     fn wait_for(&self, text: &str) -> Result<String> {
@@ -99,8 +127,8 @@ fn example(setting: &str) -> String {
 #[test]
 fn a_lost_member_a_lost_quorum_and_the_end_are_each_mailed_once() -> Result<()> {
     let mut site = AlertingCluster::start()?;
-    let holder = site.apply(&example("smtp_server"))?;
-    let (survivor, witness) = (1 - holder, 2);
+    site.apply(&example("smtp_server"))?;
+    let (holder, survivor, witness) = (0, 1, 2);
     site.cluster.daemon(witness)?.freeze_tree()?;
     let mail = site.wait_for("Leasehold DEGRADED")?;
     assert!(mail.contains("unreachable") && mail.contains("What to do: start its"), "{mail}");
@@ -110,7 +138,7 @@ fn a_lost_member_a_lost_quorum_and_the_end_are_each_mailed_once() -> Result<()> 
     site.cluster.daemon(holder)?.freeze_tree()?;
     let mail = site.wait_for("Leasehold DOWN")?;
     let own_view = format!("only the view of {}", site.cluster.nodes()[survivor].name);
-    assert!(mail.contains(&own_view) && mail.contains("leasehold recover"), "{mail}");
+    assert!(mail.contains(&own_view) && mail.contains("hosts are really off"), "{mail}");
 
     // Only the survivor knows of that mail, also after a restart.
     let record = site.cluster.nodes()[survivor].data_dir.join("alerts.json");
@@ -138,11 +166,11 @@ fn an_alert_outlasts_its_leader_and_leaves_by_the_member_that_reaches_the_relay(
     for node in site.cluster.nodes() {
         node.host.ip(&format!("route add unreachable {SERVER}"))?;
     }
-    site.cluster.cli(0, &["drain", "ds2"])?;
+    site.set_broken(1, true)?;
     site.cluster.wait_longer_for("the notice", WITHIN, || {
         site.cluster.cli(0, &["status"]).ok().filter(|text| text.contains("mail keeps failing"))
     })?;
-    site.cluster.cli(0, &["undrain", "ds2"])?;
+    site.set_broken(1, false)?;
     site.cluster.eventually_prints(0, &["health"], "OK: ")?;
     let leader = site.cluster.wait_for("a leader", Cluster::leader)?;
     site.cluster.stop(leader)?;
@@ -155,98 +183,21 @@ fn an_alert_outlasts_its_leader_and_leaves_by_the_member_that_reaches_the_relay(
 }
 
 #[test]
-fn every_channel_gets_the_test_the_alert_and_its_end() -> Result<()> {
-    let site = AlertingCluster::start()?;
-    let (cluster, pipes) = (&site.cluster, Folder::writable());
-    fs::write(
-        site.folder.join("alertmanager.yml"),
-        "{route: {receiver: a}, receivers: [{name: a}]}",
-    )?;
-    let _alertmanager = Program::new("alertmanager", "prometheus-alertmanager")
-        .args(["--config.file=alertmanager.yml", "--storage.path=.", "--cluster.listen-address="])
-        .directory(site.folder.join("."))
-        .start(&cluster.client)?;
-    site.wait_for_page("9093/-/ready", |_| true)?;
-    let ((sink, calls), (fifo, lines)) = (pipes.pipe("calls"), pipes.private_pipe("fifo"));
-    let script = site
-        .folder
-        .program("alert", &format!("#!/bin/sh\necho $LEASEHOLD_STATE >{}\n", sink.display()));
-    let settings = ["smtp_user", "slack", "ntfy", "alertmanager", "webhook"].map(example).concat();
-    let settings = settings.replace("[global.alerts]", "");
-    site.apply(&format!("[global.alerts]{settings}alert_script = {script:?}\nnotify_fifo = {fifo:?}\nfifo_alerts = true"))?;
-
-    let results = site.test();
-    assert!(results.contains("exit 0"), "{results}");
-    assert_eq!(results.matches(": sent").count(), 7 + 7 + 5, "{results}");
-    assert_eq!([next(&calls), next(&calls)], ["TEST"; 2]);
-    for (command, verdict, priority) in
-        [("drain", "DEGRADED", "high"), ("undrain", "OK", "default")]
-    {
-        cluster.cli(0, &[command, "ds2"])?;
-        for start in [
-            "] Leasehold",
-            "slack *Leasehold",
-            &format!("ntfy {priority} Leasehold"),
-            "webhook CLUSTER",
-        ] {
-            site.wait_for(&format!("{start} {verdict}"))?;
-        }
-        assert_eq!(next(&calls), verdict);
-        let mut lines = std::iter::repeat_with(|| next(&lines));
-        assert!(
-            lines.find(|line| line.ends_with(verdict)).context("a line")?.starts_with("CLUSTER ")
-        );
-        site.wait_for_page("9093/api/v2/alerts", |active| {
-            active.contains("LeaseholdClusterDegraded") == (verdict != "OK")
-        })?;
-    }
-    assert_eq!(site.mailed(), ["TEST", "TEST", "TEST", "DEGRADED", "OK"]);
-
-    let ntfy = root().join("target/ntfy/bin/ntfy");
-    assert!(ntfy.exists(), "run `sh .ci/setup/programs ntfy`");
-    let _server = Program::new("ntfy", ntfy).arg("serve").start(&cluster.client)?;
-    site.wait_for_page("80/v1/health", |_| true)?;
-    site.apply("[global.alerts]\nntfy = \"http://ntfy.sh/topic\"")?;
-    cluster.cli(0, &["alert", "test"])?;
-    site.wait_for_page("80/topic/json?poll=1", |all| {
-        all.contains("\"title\":\"Leasehold TEST: alerts from ds2")
-    })?;
-    Ok(())
-}
-
-#[test]
-fn the_test_names_each_failure_and_no_secret() -> Result<()> {
-    let site = AlertingCluster::start()?;
-    let (cluster, login) = (&site.cluster, example("smtp_user"));
-    let slack = example("slack").replace("[global.alerts]", "");
-    site.apply(&format!("{}smtp_tls = \"implicit\"{slack}", login.replace(":587", ":465")))?;
-    let ds2 = &cluster.nodes()[1].host;
-    put(ds2, "/etc/leasehold/smtp-password", "hunter3")?;
-    put(ds2, "/etc/leasehold/slack-url", &format!("https://{SERVER}/services/hunter2"))?;
-    let results = [(); 3].map(|()| site.test()).concat();
-    for part in [
-        "ds1, mail: sent",
-        "ds1, slack: sent",
-        "(535)",
-        "exit 1",
-        "ds2, slack: FAILED: invalid peer certificate",
-    ] {
-        assert!(results.contains(part), "{part}: {results}");
-    }
-    let status = cluster.eventually_prints(0, &["status"], "slack keeps failing")?;
-    cluster.eventually_prints(0, &["health"], "OK: ")?;
-    let shown = [results, status, cluster.daemon(1)?.output().concat()].concat();
-    assert!(!shown.contains("hunter"), "{shown}");
-
-    // The password is not given to a relay without TLS, or with another name.
-    for (relay, why) in [
-        ("mail.example.org:25", "STARTTLS is not supported"),
-        (&format!("{SERVER}:587"), "certificate"),
-    ] {
-        site.apply(&login.replace("mail.example.org:587", relay))?;
-        let results = site.test();
-        assert!(results.contains(why) && !results.contains(": sent"), "{results}");
-    }
+fn a_failover_is_mailed_as_the_manual_shows() -> Result<()> {
+    let mut site = AlertingCluster::start()?;
+    site.apply(&(example("cluster_name") + &example("smtp_server")))?;
+    site.cluster.switch_off(0)?;
+    // Times, lengths and the sender differ between runs.
+    let words = |text: &str| {
+        let text = text.replace(INSTANCE, "web").replace(|c: char| c.is_ascii_digit(), "");
+        let words = text.split_whitespace().skip_while(|word| *word != "Leasehold");
+        let kept = words.filter(|word| !["|", ".", "s):", "ms):", "ds", "witness"].contains(word));
+        Vec::from_iter(kept).join(" ")
+    };
+    assert_eq!(
+        words(&site.wait_for("Leasehold DEGRADED")?),
+        words(&examples("alerts.md", "text")[0])
+    );
     Ok(())
 }
 
