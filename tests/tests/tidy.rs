@@ -94,13 +94,14 @@ const DRIVE_INNER: [&str; 3] = ["raft/core/", "node/core/", "jepsen/model/src/"]
 
 /// The code that may ask which lease protocol a cluster uses. The protocol of the first releases is
 /// kept in modules named `via_leader`, and the other files only report it or wait for its end.
-const ASK_PROTOCOL: [&str; 12] = [
+const ASK_PROTOCOL: [&str; 13] = [
     "via_leader",
     "/tests",
     "jepsen/",
     "raft/core/src/state/",
     "raft/src/node/settings.rs",
     "raft/src/store/machine.rs",
+    "node/core/src/observability/cluster_health/member_view.rs",
     "node/core/src/observability/events/recorder.rs",
     "node/core/src/quorum/forks/mod.rs",
     "node/lease/src/membership.rs",

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use leasehold_model::{NodeId, Role};
 use leasehold_node_core::lease::renewals::Liveness;
+use leasehold_node_core::lease::report::Fact;
 use leasehold_node_core::observability::alerts::{Channel, Message};
 use leasehold_node_core::observability::cluster_health::{ClusterHealth, MemberView};
 use leasehold_node_core::observability::events::{NoQuorum, QuorumWatch, time_of_day};
@@ -19,8 +20,10 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::Parts;
+use super::machine::interfaces;
 use crate::plant::Plant;
 use crate::receiver::Received;
+use crate::world::MachineFault;
 
 /// How long a host tries a receiver that it can't reach.
 const CONNECT_WITHIN: Duration = Duration::from_secs(5);
@@ -43,6 +46,9 @@ impl Sender {
             receiver.unrecorded.entry(self.parts.host()).or_default().clone()
         };
         tokio::spawn(self.clone().watch_quorum());
+        if self.role() == Role::Director {
+            tokio::spawn(self.clone().report_link());
+        }
         let mut task = AlertTask::new(self.clone(), self.raft.clone(), unrecorded);
         loop {
             let state = self.raft.state().borrow().clone();
@@ -57,6 +63,15 @@ impl Sender {
             self.raft.pause(self.raft.timing().ttl / 4).await;
             view::poll_quorum(&mut watch, &self.raft, &self.report);
             self.no_quorum.send_replace(watch.lost().cloned());
+        }
+    }
+
+    async fn report_link(self) {
+        loop {
+            let fault = self.parts.world.lock().kernels[self.parts.host()].machine.fault;
+            let (up, without_neighbours) = interfaces(fault != Some(MachineFault::LinkDown));
+            self.report.send(Fact::Interfaces { up, without_neighbours });
+            sleep(INTERVAL / 10).await;
         }
     }
 

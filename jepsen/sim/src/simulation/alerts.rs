@@ -10,6 +10,7 @@ use serde_json::json;
 use super::{Checked, SECOND, Simulation};
 use crate::daemon::OperatorRequest;
 use crate::receiver::Received;
+use crate::world::MachineFault;
 
 /// From the end of the other faults. A slow receiver may first have to get earlier messages.
 const TOLD_WITHIN: u64 = 60 * SECOND;
@@ -21,9 +22,10 @@ const END_TOLD_WITHIN: u64 = 1300 * SECOND;
 /// No message may follow the end for this long.
 const QUIET_FOR: u64 = 60 * SECOND;
 
-/// The limits of one round. A message is repeated if its reply is late, or its sender is replaced.
+/// The limits of one round. Each sender may repeat a message once if the reply is late, and the
+/// faults replace the sender by restarts and elections.
 const MESSAGES_MAX: usize = 16;
-const COPIES_MAX: usize = 4;
+const COPIES_MAX: usize = 8;
 
 /// The time that the receiver takes to reply, in seconds. The last is beyond the first limit.
 const REPLIES_AFTER: [u64; 5] = [0, 0, 0, 6, 40];
@@ -32,8 +34,8 @@ const REPLIES_AFTER: [u64; 5] = [0, 0, 0, 6, 40];
 enum Outage {
     /// All hosts but this one are off.
     Alone(usize),
-    /// No director may serve, and the members keep their quorum.
-    AllDrained,
+    /// No director reaches the clients, and the members keep their quorum.
+    LinksDown,
 }
 
 impl Simulation {
@@ -55,10 +57,10 @@ impl Simulation {
         // The only voter of a pair goes on serving alone.
         let outage = match self.random.one_in(2) && !self.settings.shape.is_pair() {
             true => Outage::Alone(host),
-            false => Outage::AllDrained,
+            false => Outage::LinksDown,
         };
         // A witness asks nobody else to send, and neither does a member that is alone.
-        let is_cut = outage == Outage::AllDrained && host < self.settings.shape.directors;
+        let is_cut = outage == Outage::LinksDown && host < self.settings.shape.directors;
         self.set_receiver(is_cut.then_some(host), replies_after);
         self.inject_for(2, 15)?;
         self.heal_and_judge(None)?;
@@ -82,19 +84,20 @@ impl Simulation {
                 Outage::Alone(left) if host != left && !self.hosts[host].stays_off => {
                     self.power_off(host);
                 }
-                Outage::AllDrained if host < self.settings.shape.directors => {
-                    self.ask_all(OperatorRequest::Drain(host, true));
+                Outage::LinksDown if host < self.settings.shape.directors => {
+                    self.site.world.lock().kernels[host].machine.fault =
+                        Some(MachineFault::LinkDown);
                 }
-                Outage::Alone(_) | Outage::AllDrained => {}
+                Outage::Alone(_) | Outage::LinksDown => {}
             }
         }
     }
 
     fn require_outage_told(&mut self, outage: Outage, limit: u64) -> Checked {
         let since = self.now;
+        // The heal has undone it.
+        self.impose_outage(outage);
         while self.now - since < limit {
-            // The random faults may have undone it.
-            self.impose_outage(outage);
             self.wait(SECOND)?;
             if !self.down().is_empty() && self.latest_verdict() == HealthVerdict::Down {
                 self.site.world.lock().note(0, "outage_told", &json!(format!("{outage:?}")));
@@ -103,7 +106,7 @@ impl Simulation {
         }
         match &self.down()[..] {
             // A demotion has left the survivor a quorum.
-            [] if outage != Outage::AllDrained => Ok(()),
+            [] if outage != Outage::LinksDown => Ok(()),
             down => self.fail(format!("nobody was told that {down:?} are down, by {outage:?}")),
         }
     }

@@ -280,7 +280,7 @@ impl Simulation {
     }
 
     /// Sends the request to every host, because some hosts may not reach the leader.
-    pub(super) fn ask_all(&self, request: OperatorRequest) {
+    fn ask_all(&self, request: OperatorRequest) {
         self.hosts.iter().for_each(|host| host.submit(request));
     }
 }

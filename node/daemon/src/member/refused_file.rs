@@ -94,7 +94,6 @@ mod tests {
             "[cluster]\ntiming = 'hunter2'",
             "[global.alerts]\nsmtp_server = 'smtp://u:hunter2@host'",
             "[global.alerts]\nsmtp_user = 'u'\nsmtp_password_file = 'hunter2'",
-            "[global.router_id]\nhunter2 = 'a'",
         ] {
             let file = ClusterFile::parse("c.toml".as_ref(), &format!("{members}{mistake}"));
             let error = file.and_then(|file| file.config()).expect_err(mistake);

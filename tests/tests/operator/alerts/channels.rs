@@ -34,7 +34,7 @@ fn every_channel_gets_the_test_the_alert_and_its_end() -> Result<()> {
     assert_eq!(results.matches(": sent").count(), 7 + 7 + 5, "{results}");
     assert_eq!([next(&calls), next(&calls)], ["TEST"; 2]);
     for (verdict, priority) in [("DEGRADED", "high"), ("OK", "default")] {
-        site.set_broken(1, verdict != "OK")?;
+        site.set_broken(verdict != "OK")?;
         for start in [
             "] Leasehold",
             "slack *Leasehold",
@@ -117,11 +117,11 @@ fn mail_has_the_hosts_name_and_reaches_each_recipient_that_the_relay_accepts() -
         &example("smtp_server")
             .replace("[\"ops", "[\"left@example.org\", \"busy@example.org\", \"ops"),
     )?;
-    site.set_broken(1, true)?;
+    site.set_broken(true)?;
     site.wait_for("from lb.example.org leasehold@lb.example.org to ops@example.org")?;
     site.wait_for("to busy@example.org")?;
     site.cluster.eventually_prints(0, &["status"], "did not reach left@example.org")?;
-    site.set_broken(1, false)?;
+    site.set_broken(false)?;
     site.wait_for("Leasehold OK")?;
     assert_eq!(site.mailed(), ["DEGRADED", "DEGRADED", "OK"], "once for ops, and once for busy");
     Ok(())
@@ -131,9 +131,9 @@ fn mail_has_the_hosts_name_and_reaches_each_recipient_that_the_relay_accepts() -
 fn a_slow_receiver_gets_an_alert_once() -> Result<()> {
     let site = AlertingCluster::start()?;
     site.apply(&example("webhook").replace("/webhook", "/webhook/slow"))?;
-    site.set_broken(1, true)?;
+    site.set_broken(true)?;
     site.wait_for("webhook CLUSTER DEGRADED")?;
-    site.set_broken(1, false)?;
+    site.set_broken(false)?;
     site.wait_for("webhook CLUSTER OK")?;
     assert_eq!(site.servers.output().concat().matches("CLUSTER DEGRADED").count(), 1);
     Ok(())

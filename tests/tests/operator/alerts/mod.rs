@@ -6,7 +6,7 @@ mod routine_work;
 use std::fs;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use leasehold_lab::cluster::{Cluster, Plan, instance};
 use leasehold_lab::{Host, Process, Program, find_binary};
 use leasehold_tests::{Folder, INSTANCE, examples, root};
@@ -15,9 +15,6 @@ const SERVER: &str = "192.168.1.77";
 const PROXY: &str = "http://leasehold:hunter2@192.168.1.77:3128";
 const NAMES: &str = "mail.example.org hooks.slack.com ntfy.sh monitor.example.org";
 const FILE: &str = "/etc/leasehold/cluster.toml";
-
-/// The tracked script fails on a director that has this file.
-const BROKEN: &str = "/etc/broken";
 const WITHIN: Duration = Duration::from_secs(60);
 
 /// Two directors and a witness. The client's host has all servers of the manual's examples.
@@ -53,6 +50,9 @@ impl AlertingCluster {
         cluster.client.run("openssl", &Vec::from_iter(request.split(' ')))?;
         cluster.client.add_address("eth0", &format!("{SERVER}/24"))?;
         for host in cluster.nodes().iter().map(|node| &node.host) {
+            host.ip("link add tracked type veth peer name peer")?;
+            host.ip("link set peer up")?;
+            host.ip("link set tracked up")?;
             put(host, "/etc/trusted.pem", &fs::read_to_string(&certificate)?)?;
             put(host, "/etc/hosts", &format!("{SERVER} {NAMES}"))?;
             put(host, "/etc/leasehold/smtp-password", "hunter2\r")?;
@@ -68,20 +68,17 @@ impl AlertingCluster {
     /// ds1 gets the VIP.
     fn apply(&self, alerts: &str) -> Result<()> {
         let vip = instance(INSTANCE, 88, &["192.168.1.100".parse()?]);
-        let tracking = format!(
-            "director.ds1.priority = 150\ntrack_script = {{ service = {{}} }}\n\
-             [script.service]\nscript = \"/usr/bin/test ! -e {BROKEN}\"\ntimeout_ms = 5000\n"
-        );
+        let tracking = "director.ds1.priority = 150\ntrack_interface = { tracked = {} }\n";
         self.cluster.apply("toml", &format!("{alerts}\n{vip}{tracking}"))?;
         self.cluster.settled_on(INSTANCE, 0)?;
         self.cluster.eventually_prints(0, &["health"], "survives 1 more failure")?;
         Ok(())
     }
 
-    fn set_broken(&self, director: usize, is_broken: bool) -> Result<()> {
-        self.cluster.nodes()[director]
-            .host
-            .run(if is_broken { "touch" } else { "rm" }, &[BROKEN])?;
+    /// Takes the tracked interface of the standby down, or brings it up.
+    fn set_broken(&self, is_broken: bool) -> Result<()> {
+        let state = if is_broken { "down" } else { "up" };
+        self.cluster.nodes()[1].host.ip(&format!("link set tracked {state}"))?;
         Ok(())
     }
 
@@ -166,11 +163,11 @@ fn an_alert_outlasts_its_leader_and_leaves_by_the_member_that_reaches_the_relay(
     for node in site.cluster.nodes() {
         node.host.ip(&format!("route add unreachable {SERVER}"))?;
     }
-    site.set_broken(1, true)?;
+    site.set_broken(true)?;
     site.cluster.wait_longer_for("the notice", WITHIN, || {
         site.cluster.cli(0, &["status"]).ok().filter(|text| text.contains("mail keeps failing"))
     })?;
-    site.set_broken(1, false)?;
+    site.set_broken(false)?;
     site.cluster.eventually_prints(0, &["health"], "OK: ")?;
     let leader = site.cluster.wait_for("a leader", Cluster::leader)?;
     site.cluster.stop(leader)?;

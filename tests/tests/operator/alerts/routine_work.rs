@@ -37,7 +37,7 @@ fn four_jobs_at_once_send_nothing_and_hide_no_outage() -> Result<()> {
     for node in &site.cluster.nodes()[..2] {
         node.host.run("sysctl", &["-w", "net.ipv4.ip_forward=1"])?;
     }
-    site.apply(&(example("smtp_server") + "smtp_alert_checker = false\n" + SERVER))?;
+    site.apply(&(example("smtp_server") + SERVER))?;
 
     append(&site.cluster, "[global]\ncluster_name = 'edited'\n")?;
     run(&site.cluster, "rs drain 192.168.1.100:25 192.168.1.78")?;
@@ -50,15 +50,15 @@ fn four_jobs_at_once_send_nothing_and_hide_no_outage() -> Result<()> {
     }
     // Sleeps for the time in which an alert would come.
     std::thread::sleep(TOLD_AFTER);
-    assert_eq!(site.mailed(), [""; 0]);
+    assert!(!site.servers.output().concat().contains("mail ["), "{:?}", site.servers.output());
 
     // The new virtual server gets clients, and loses them.
     run(&site.cluster, "rs add 192.168.1.100:8080 192.168.1.77:8080")?;
     site.cluster.eventually_prints(0, &["status"], "1 of 1 instances served")?;
-    run(&site.cluster, "rs del 192.168.1.100:8080 192.168.1.77:8080")?;
+    run(&site.cluster, "rs rm 192.168.1.100:8080 192.168.1.77:8080")?;
     let mail = site.wait_for("Leasehold DOWN")?;
     assert!(mail.contains(":8080 has too few") && mail.contains("Unfinished: ds2"), "{mail}");
-    run(&site.cluster, "vs del -t 192.168.1.100:8080")?;
+    run(&site.cluster, "vs rm -t 192.168.1.100:8080")?;
     site.wait_for("Leasehold OK")?;
     assert_eq!(site.mailed(), ["DOWN", "OK"]);
     Ok(())

@@ -56,7 +56,10 @@ fn webhook(message: &Message) -> Post {
 /// nor make a link. Slack needs the escapes for that, and Mattermost and Discord need it to be code.
 fn slack(message: &Message) -> Post {
     let escaped = |text: &str| text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
-    let subject = message.subject_with(&format!("`{}`", message.summary.replace('`', "'")));
+    let subject = match message.verdict > Some(HealthVerdict::Ok) {
+        true => message.subject_with(&format!("`{}`", message.summary.replace('`', "'"))),
+        false => message.subject(),
+    };
     let mut text = escaped(&format!("*{subject}*\n```\n{}", message.text.replace("``", "''")));
     let (end, ellipsis) = ("\n```", "...");
     if text.len() + end.len() > CHAT_BYTES_MAX {
@@ -116,11 +119,16 @@ mod tests {
         for repeats in [1, 500] {
             let output = "```\n@all <!here> [a](b) ```` \u{fc}".repeat(repeats);
             let (summary, text) = ("` @all\n[a](b)".to_owned(), output);
-            let message = Message { summary, text, ..Message::test("id", "shop", "ds1", 0) };
+            let message = Message {
+                summary,
+                text,
+                verdict: Some(HealthVerdict::Down),
+                ..Message::test("id", "shop", "ds1", 0)
+            };
             let body: Value = serde_json::from_str(&slack(&message).body).unwrap();
             let text = body["text"].as_str().unwrap();
             let parts = Vec::from_iter(text.split("```"));
-            assert_eq!((parts[0], parts[2]), ("*Leasehold TEST: `' @all [a](b)`*\n", ""));
+            assert_eq!((parts[0], parts[2]), ("*Leasehold DOWN: `' @all [a](b)`*\n", ""));
             assert!(parts.len() == 3 && text.len() <= 2000 && !text.contains('<'), "{text}");
         }
     }

@@ -10,6 +10,7 @@ mod mail;
 mod notification;
 mod queue;
 mod retries;
+mod routine_work;
 mod scripts;
 mod server;
 mod sinks;
@@ -42,6 +43,7 @@ use crate::support::paced::Paced;
 use crate::support::wake;
 pub(crate) use counts::{Sink, Tallies, Tally};
 use notification::Key;
+use routine_work::Unmailed;
 pub(crate) use server::{ServerChange, ServerChangeSender, ServerChanges, server_changes};
 use sinks::Sinks;
 use transition::Change;
@@ -142,6 +144,7 @@ struct NotifyThread {
     /// Some instance has `foreign_master = yield`, so other directors' leases matter too.
     may_yield: bool,
     withheld: Withheld,
+    unmailed: Unmailed,
     /// The health thread has sent its last event.
     health_ended: bool,
     sinks: Sinks,
@@ -160,6 +163,7 @@ impl NotifyThread {
             never_served: BTreeSet::new(),
             may_yield: false,
             withheld: Withheld::default(),
+            unmailed: Unmailed::default(),
             health_ended: false,
             sinks,
         }
@@ -327,6 +331,9 @@ impl NotifyThread {
             self.sinks.reconcile_pipes(&self.config.global.alerts).await;
         }
         self.update_silence();
+        if is_new {
+            self.unmailed.forget_removed(&self.inputs.state.borrow());
+        }
         let left = self.notifier.left_instances().map(str::to_owned).collect();
         for notification in self.withheld.update(left, &self.config, is_new) {
             self.sinks.notify(notification, &self.config.global).await;
@@ -350,9 +357,13 @@ impl NotifyThread {
             return;
         }
         change.report(&self.inputs.reporter);
-        let cluster = self.inputs.state.borrow().cluster.clone();
+        let state = self.inputs.state.borrow().clone();
         let global = &self.config.global;
-        let notification = change.notification(&cluster, &self.inputs.name, &global.alerts);
+        let mut notification =
+            change.notification(&state.cluster, &self.inputs.name, &global.alerts);
+        if self.unmailed.handle(&change.event, &state) {
+            notification.mail = None;
+        }
         tracing::info!(epoch = change.epoch.0, cause = %change.cause, "{}", notification.line);
         if let Some(notification) = self.withheld.filter(&change.event.server, notification) {
             self.sinks.notify(notification, global).await;

@@ -4,6 +4,6 @@ mod bench;
 mod fifo;
 mod mail;
 mod scripts;
-mod server;
+pub(super) mod server;
 mod webhook;
 mod whole;

@@ -37,7 +37,7 @@ fn real(number: u16) -> Subject {
 }
 
 /// A state change of the real server with this number.
-pub(super) fn change(number: u16, up: bool) -> ServerChange {
+pub(in crate::director::notify) fn change(number: u16, up: bool) -> ServerChange {
     let cause = Cause::State(if up { RealServerState::Up } else { RealServerState::Failed });
     ServerChange::new(event(real(number), up, cause), "refused".to_owned(), Epoch(42))
 }
