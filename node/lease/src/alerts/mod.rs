@@ -61,6 +61,8 @@ pub struct AlertTask<H> {
     raft: RaftNode,
     faults: FaultWatch,
     unrecorded: watch::Sender<AlertLog>,
+    /// See [`record::run`].
+    first_unsent: watch::Sender<u64>,
     schedules: BTreeMap<String, Schedule>,
     attempts: JoinSet<EndedAttempt>,
     /// At most one proposal of the unfinished work.
@@ -70,9 +72,10 @@ pub struct AlertTask<H> {
 impl<H: Host> AlertTask<H> {
     /// `unrecorded` should outlast the daemon.
     pub fn new(host: H, raft: RaftNode, unrecorded: watch::Sender<AlertLog>) -> Self {
-        tokio::spawn(record::run(raft.clone(), unrecorded.clone()));
+        let first_unsent = watch::Sender::new(unrecorded.borrow().next_number());
+        tokio::spawn(record::run(raft.clone(), unrecorded.clone(), first_unsent.subscribe()));
         let (faults, schedules, attempts, proposals) = Default::default();
-        Self { host, raft, faults, unrecorded, schedules, attempts, proposals }
+        Self { host, raft, faults, unrecorded, first_unsent, schedules, attempts, proposals }
     }
 
     /// The settings have changed, so the cause of a failure may have gone.
@@ -116,12 +119,17 @@ impl<H: Host> AlertTask<H> {
         else {
             return std::future::pending().await;
         };
+        // If somebody may have this alert, its end must be told, even if it was dropped meanwhile.
+        let is_droppable = is_obsolete(&alert, &self.raft.state().borrow());
+        if is_droppable && result >= Attempt::Deferred {
+            self.first_unsent.send_modify(|first| *first = (alert.number + 1).max(*first));
+            self.record(Alert::clone(&alert));
+        }
         let (log, mut updated) = (self.log(), Alert::clone(&alert));
         let schedule = self.schedules.entry(channel.clone()).or_default();
         let is_done = schedule.handle_attempt((alert, progress), result, &log, boot_now());
-        // A dropped alert must not return as the latest, unless it was dropped as never delivered.
-        let is_kept = log.alerts().iter().any(|kept| kept.is_same(&updated))
-            || (result == Attempt::Delivered && is_obsolete(&updated, &self.raft.state().borrow()));
+        // A dropped alert must not return as the latest.
+        let is_kept = log.alerts().iter().any(|kept| kept.is_same(&updated));
         if is_done && is_kept && updated.undelivered.remove(&channel) {
             self.record(updated);
         }

@@ -9,17 +9,27 @@ use tokio::sync::watch;
 
 use super::INTERVAL;
 
-pub(super) async fn run(raft: RaftNode, unrecorded: watch::Sender<AlertLog>) {
+/// Alerts with a lower number than `first_unsent` may have arrived somewhere, or are from before
+/// this daemon's start.
+pub(super) async fn run(
+    raft: RaftNode,
+    unrecorded: watch::Sender<AlertLog>,
+    first_unsent: watch::Receiver<u64>,
+) {
+    while !raft.has_leader() {
+        tokio::time::sleep(INTERVAL / 10).await;
+    }
+    // Only now, since a later loss of the quorum is no slow start of the network.
+    let (state, first_unsent) = (raft.state().borrow().clone(), *first_unsent.borrow());
+    unrecorded.send_if_modified(|own| {
+        own.remove(|alert| alert.number >= first_unsent && is_obsolete(alert, &state))
+    });
     let mut changes = unrecorded.subscribe();
     while changes.wait_for(|own| !own.is_empty()).await.is_ok() {
         let state = raft.state().borrow().clone();
-        let has_leader = raft.has_leader();
-        unrecorded.send_if_modified(|own| {
-            own.remove_known_to(&state.alerts)
-                | own.remove(|alert| has_leader && is_obsolete(alert, &state))
-        });
+        unrecorded.send_if_modified(|own| own.remove_known_to(&state.alerts));
         let own = changes.borrow_and_update().clone();
-        if state.common_format() >= ALERTS && has_leader {
+        if state.common_format() >= ALERTS && raft.has_leader() {
             for alert in own.alerts() {
                 if let Err(error) = raft.propose(Command::Alert(alert.clone())).await {
                     tracing::debug!(%error, "an alert is not recorded yet");

@@ -21,7 +21,7 @@ pub(super) async fn from_any_member(
     // The reply may have been lost on the way to the member that tried last.
     let first = message.progress.unanswered.checked_rem(all.len()).unwrap_or(0);
     all.rotate_left(first);
-    let mut attempt = Attempt::Refused;
+    let (mut attempt, mut is_rest_refused) = (Attempt::Refused, false);
     for Candidate { node, member, on_failure } in all {
         let result = host.send_from((node, member), channel, message).await;
         message.progress.reached.extend(result.reached_recipients);
@@ -31,16 +31,17 @@ pub(super) async fn from_any_member(
         if result.unanswered {
             return Attempt::Unanswered;
         }
-        if !result.refused {
+        if result.refused {
+            is_rest_refused |=
+                on_failure == Attempt::Failed && !message.progress.reached.is_empty();
+        } else {
             attempt = attempt.max(on_failure);
         }
     }
-    match attempt {
-        _ if message.progress.reached.is_empty() => attempt,
-        // The relay refuses the other recipients, whichever member asks.
-        Attempt::Refused => Attempt::Delivered,
-        Attempt::Failed | Attempt::Deferred | Attempt::Unanswered | Attempt::Delivered => {
-            Attempt::Deferred
-        }
+    match (message.progress.reached.is_empty(), is_rest_refused) {
+        (true, _) => attempt,
+        // The relay refuses the other recipients for good, and no other member has got further.
+        (false, true) => Attempt::Delivered,
+        (false, false) => Attempt::Deferred,
     }
 }
