@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_dataplane::checker::{Cause, Event, Subject};
+use leasehold_dataplane::checker::{Cause, Event, RealServerState, Subject};
 use leasehold_model::RealName;
 use leasehold_node_core::observability::real_servers::is_expected_down;
 use leasehold_raft::state::State;
@@ -22,7 +22,9 @@ impl Unmailed {
         if event.up {
             return self.0.remove(&name);
         }
-        let is_expected = is_expected_down(state, &name);
+        // `rs disable` takes a server down by itself, which is mailed as any change of its state.
+        let is_disabled = event.cause == Cause::State(RealServerState::Disabled);
+        let is_expected = !is_disabled && is_expected_down(state, &name);
         self.0.extend(is_expected.then_some(name));
         is_expected
     }
