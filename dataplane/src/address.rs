@@ -3,15 +3,17 @@
 //! The address lifetime is the last of three safeguards: if daemon and guard are both gone, the
 //! kernel unbinds the VIP. Lifetimes are coarse, so it is the fence that stops traffic on time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use leasehold_dataplane_core::plan::{
-    AddressOp, Binding, Bound, PrefixRoutes, prefix_network, scope_number,
+    AddressOp, Binding, Bound, Lifetime, Lifetimes, PrefixRoutes, is_vip_lifetime, prefix_network,
+    scope_number, short_lifetime_s,
 };
+use leasehold_model::Zoned;
 use netlink_packet_core::{NLM_F_CREATE, NLM_F_REPLACE};
 use netlink_packet_route::address::{
     AddressAttribute, AddressFlags, AddressHeaderFlags, AddressMessage, AddressScope, CacheInfo,
@@ -28,11 +30,6 @@ use crate::{DataplaneError, links};
 /// events repeat the number, so a [`Watch`](crate::Watch) can leave them out.
 pub(crate) const RENEWAL_SEQUENCE: u32 = 0xfe1e_a500;
 
-/// The longest lifetime of a VIP. An address with a longer lifetime, such as a permanent or DHCP
-/// address, was not bound by any run of the director. So the short lifetime marks our addresses,
-/// and this mark survives any crash.
-const OURS_AT_MOST_S: u32 = 60;
-
 /// The addresses of this network namespace.
 #[derive(Clone, Debug)]
 pub struct Addresses {
@@ -41,6 +38,7 @@ pub struct Addresses {
     /// The interfaces when they were last listed.
     interfaces: Arc<Mutex<BTreeMap<String, Interface>>>,
     prefix_routes: Arc<Mutex<PrefixRoutes>>,
+    lifetimes: Arc<Mutex<Lifetimes>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -74,6 +72,7 @@ impl Addresses {
             changes: Arc::new(changes),
             interfaces: Arc::default(),
             prefix_routes: Arc::default(),
+            lifetimes: Arc::default(),
         })
     }
 
@@ -122,7 +121,12 @@ impl Addresses {
         self.send(unbind.into_iter().chain(bind), valid_for, 0).await
     }
 
-    /// Renews the lifetimes of `bindings`, and binds any that are missing.
+    /// Exactly these VIPs get a long lifetime from now on, in place of any `valid_for`.
+    pub fn set_long_lived(&self, vips: BTreeSet<Zoned>) {
+        self.lifetimes().set_long_lived(vips);
+    }
+
+    /// Renews the short lifetimes of `bindings`, and binds any of those that are missing.
     ///
     /// # Errors
     /// The first failure. The other VIPs are still tried.
@@ -150,6 +154,31 @@ impl Addresses {
         self.prefix_routes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn lifetimes(&self) -> MutexGuard<'_, Lifetimes> {
+        self.lifetimes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn send_addresses(
+        &self,
+        batch: &[(&AddressOp, Interface)],
+        valid_for: Option<Duration>,
+        sequence: u32,
+    ) -> Result<(), DataplaneError> {
+        let (mut lifetimes, mut batch) = (self.lifetimes(), batch.to_vec());
+        batch.retain(|(op, _)| sequence != RENEWAL_SEQUENCE || !lifetimes.is_needless_renewal(op));
+        if batch.is_empty() {
+            return Ok(());
+        }
+        let messages = batch.iter().map(|(op, interface)| {
+            request(op, *interface, |binding| Some(lifetimes.handle_bind(binding, valid_for?)))
+        });
+        let refused =
+            self.changes.send(messages, sequence).unwrap_or_else(|error| vec![(0, error)]);
+        refused.into_iter().try_for_each(|(position, error)| {
+            batch.get(position).map_or(Ok(()), |(op, _)| judge(op, error))
+        })
+    }
+
     /// Adds, renews and removes the routes that accompany a batch of addresses.
     fn send_prefix_routes(
         &self,
@@ -167,7 +196,7 @@ impl Addresses {
         if changes.is_empty() {
             return Ok(());
         }
-        let lifetime = valid_for.map(lifetime_s);
+        let lifetime = valid_for.map(short_lifetime_s);
         let messages = changes.iter().map(|(route, (change, _))| route.request(*change, lifetime));
         let mut refused = self.changes.send(messages, 0).unwrap_or_else(|error| vec![(0, error)]);
         refused.retain(|(_, error)| !prefix_route::is_harmless(error));
@@ -200,12 +229,7 @@ impl Addresses {
             }
         }
         for batch in requests.chunks(BATCH_MAX) {
-            let messages = batch.iter().map(|(op, interface)| request(op, *interface, valid_for));
-            let refused = self.changes.send(messages, sequence);
-            for (position, error) in refused.unwrap_or_else(|error| vec![(0, error)]) {
-                outcome =
-                    outcome.and(batch.get(position).map_or(Ok(()), |(op, _)| judge(op, error)));
-            }
+            outcome = outcome.and(self.send_addresses(batch, valid_for, sequence));
             outcome = outcome.and(self.send_prefix_routes(batch, valid_for));
             tokio::task::coop::consume_budget().await;
         }
@@ -217,7 +241,7 @@ impl Addresses {
 fn request(
     op: &AddressOp,
     interface: Interface,
-    valid_for: Option<Duration>,
+    lifetime_of: impl FnOnce(&Binding) -> Option<Lifetime>,
 ) -> (RouteNetlinkMessage, u16) {
     let (AddressOp::Bind(Binding { address, prefix, .. })
     | AddressOp::Unbind(Bound { address, prefix, .. })) = op;
@@ -233,7 +257,7 @@ fn request(
     match op {
         AddressOp::Unbind(_) => (RouteNetlinkMessage::DelAddress(message), 0),
         AddressOp::Bind(binding) => {
-            fill(&mut message, binding, interface, valid_for);
+            fill(&mut message, binding, interface, lifetime_of(binding));
             (RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_REPLACE)
         }
     }
@@ -253,17 +277,11 @@ fn judge(op: &AddressOp, source: io::Error) -> Result<(), DataplaneError> {
     }
 }
 
-fn lifetime_s(valid_for: Duration) -> u32 {
-    let whole = valid_for.as_secs() + u64::from(valid_for.subsec_nanos() > 0);
-    // A lifetime of zero would unbind the address.
-    u32::try_from(whole).unwrap_or(u32::MAX).clamp(1, OURS_AT_MOST_S)
-}
-
 fn fill(
     message: &mut AddressMessage,
     binding: &Binding,
     interface: Interface,
-    valid_for: Option<Duration>,
+    lifetime: Option<Lifetime>,
 ) {
     let attributes = &mut message.attributes;
     match binding.address {
@@ -282,16 +300,10 @@ fn fill(
             attributes.push(AddressAttribute::Flags(flags));
         }
     }
-    if let Some(seconds) = valid_for.map(lifetime_s) {
-        let mut lifetime = CacheInfo::default();
-        lifetime.ifa_valid = seconds;
-        // IPv6 prefers newer addresses as the source of new connections. A VIP may move at any
-        // moment, so mark it deprecated.
-        lifetime.ifa_preferred = match binding.address {
-            IpAddr::V4(_) => seconds,
-            IpAddr::V6(_) => 0,
-        };
-        attributes.push(AddressAttribute::CacheInfo(lifetime));
+    if let Some(Lifetime { valid_s, preferred_s }) = lifetime {
+        let mut info = CacheInfo::default();
+        (info.ifa_valid, info.ifa_preferred) = (valid_s, preferred_s);
+        attributes.push(AddressAttribute::CacheInfo(info));
     }
 }
 
@@ -321,6 +333,6 @@ pub(crate) fn bound(message: &AddressMessage, interface: String) -> Option<Bound
         broadcast,
         scope: u8::from(message.header.scope),
         secondary: v4 && message.header.flags.contains(AddressHeaderFlags::Secondary),
-        own: valid_s > OURS_AT_MOST_S,
+        own: !is_vip_lifetime(valid_s),
     })
 }

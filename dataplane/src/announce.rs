@@ -7,7 +7,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use leasehold_dataplane_core::frame::{Infiniband, Mac, announcement};
+use leasehold_dataplane_core::frame::{Arp, Infiniband, Mac, announcement};
 use netlink_packet_route::link::{LinkAttribute, LinkLayerType, LinkMessage};
 use nix::errno::Errno;
 use nix::ifaddrs::getifaddrs;
@@ -54,6 +54,33 @@ impl Announcer {
         &self,
         vips: impl IntoIterator<Item = (&'a str, IpAddr)>,
     ) -> Result<(), DataplaneError> {
+        let frame = |wire: &Wire, address, is_router| match wire {
+            Wire::Ethernet(mac) => Some(announcement(address, *mac, is_router)),
+            Wire::Infiniband(port) => Some(port.announcement(address, is_router)),
+        };
+        self.announce_with(vips, frame).await
+    }
+
+    /// Like [`announce`](Self::announce), but by ARP replies. Only IPv4 on Ethernet has them.
+    ///
+    /// # Errors
+    /// If an announcement fails. The other interfaces are still tried.
+    pub async fn announce_by_replies<'a>(
+        &self,
+        vips: impl IntoIterator<Item = (&'a str, IpAddr)>,
+    ) -> Result<(), DataplaneError> {
+        let frame = |wire: &Wire, address, _| {
+            let (Wire::Ethernet(mac), IpAddr::V4(address)) = (wire, address) else { return None };
+            Some(Arp::gratuitous_reply_frame(address, *mac))
+        };
+        self.announce_with(vips, frame).await
+    }
+
+    async fn announce_with<'a>(
+        &self,
+        vips: impl IntoIterator<Item = (&'a str, IpAddr)>,
+        frame: fn(&Wire, IpAddr, bool) -> Option<Vec<u8>>,
+    ) -> Result<(), DataplaneError> {
         let mut by_interface: BTreeMap<&str, Vec<IpAddr>> = BTreeMap::new();
         for (interface, address) in vips {
             by_interface.entry(interface).or_default().push(address);
@@ -69,11 +96,8 @@ impl Announcer {
             let interface = interface.to_owned();
             // Set the router flag as the kernel does in its solicited advertisements.
             let router = sysctl::is_ipv6_router(&interface);
-            let frame = |address: IpAddr| match wire {
-                Wire::Ethernet(mac) => announcement(address, *mac, router),
-                Wire::Infiniband(port) => port.announcement(address, router),
-            };
-            match self.send(*index, &addresses, frame).await {
+            let frames = addresses.iter().filter_map(|address| frame(wire, *address, router));
+            match self.send(*index, frames).await {
                 Ok(0) => {}
                 Ok(unsent) => {
                     let wanted = addresses.len();
@@ -89,11 +113,10 @@ impl Announcer {
     async fn send(
         &self,
         interface: u32,
-        addresses: &[IpAddr],
-        frame: impl Fn(IpAddr) -> Vec<u8>,
+        frames: impl Iterator<Item = Vec<u8>>,
     ) -> io::Result<usize> {
         let socket = self.idle_socket().take().map_or_else(open, Ok)?;
-        let unsent = burst(&socket, interface, addresses, frame).await?;
+        let unsent = burst(&socket, interface, frames).await?;
         // A stuck interface may have filled the socket's buffer.
         if unsent == 0 {
             *self.idle_socket() = Some(socket);
@@ -141,20 +164,18 @@ fn infiniband(message: &LinkMessage) -> Option<Infiniband> {
     Some(Infiniband { address: address?, broadcast: broadcast? })
 }
 
-/// Sends one announcement per address; returns how many could not be sent.
+/// Sends the frames; returns how many could not be sent.
 async fn burst(
     socket: &OwnedFd,
     interface: u32,
-    addresses: &[IpAddr],
-    frame: impl Fn(IpAddr) -> Vec<u8>,
+    frames: impl Iterator<Item = Vec<u8>>,
 ) -> io::Result<usize> {
     let link = address_of(interface, 0, Mac([0; 6])).ok_or(io::ErrorKind::InvalidInput)?;
     let (mut waits, mut unsent) = (0, 0);
-    for (sent, address) in addresses.iter().enumerate() {
+    for (sent, frame) in frames.enumerate() {
         if sent % BURST == BURST - 1 {
             tokio::task::yield_now().await;
         }
-        let frame = frame(*address);
         while let Err(error) = sendto(socket.as_raw_fd(), &frame, &link, MsgFlags::MSG_DONTWAIT) {
             // The kernel returns the same error for a full queue and for a closed fence.
             if !matches!(error, Errno::EAGAIN | Errno::ENOBUFS) {

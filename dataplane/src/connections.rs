@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 
+use leasehold_dataplane_core::tickle::ClientConnection;
 use leasehold_model::Protocol;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR};
 use netlink_sys::protocols::NETLINK_SOCK_DIAG;
@@ -27,15 +28,44 @@ const CONNECTED: u32 = 1 << 1 | 1 << 2 | 1 << 4 | 1 << 5 | 1 << 8;
 const LISTENING: u32 = 1 << 10;
 const UNCONNECTED: u32 = 1 << 7;
 
+/// The state of a connection whose handshake is not complete.
+const SYN_RECEIVED: u32 = 1 << 3;
+
+/// The kernel puts at most this many bytes into one datagram.
+const DATAGRAM_MAX: usize = 32 * 1024;
+
 /// The sizes of `nlmsghdr` and `inet_diag_sockid`.
 const HEADER_LENGTH: usize = 16;
 const ID_LENGTH: usize = 48;
+
+/// The offsets of the fields of `inet_diag_sockid` that follow the two ports.
+const LOCAL_AT: usize = 4;
+const REMOTE_AT: usize = 20;
+const INTERFACE_AT: usize = 36;
+const COOKIE_AT: usize = 40;
 
 /// A connected socket.
 #[derive(Clone, Copy, Debug)]
 pub struct Connection {
     pub local: IpAddr,
     selector: Selector,
+}
+
+impl Connection {
+    /// `None` for UDP, and for a connection from the VIP to itself.
+    #[must_use]
+    pub fn with_client(&self) -> Option<ClientConnection> {
+        let Selector { family, protocol, id } = self.selector;
+        let [port, client_port] = [0, 2].map(|at| u16::from_be_bytes([id[at], id[at + 1]]));
+        let (vip, client) = (self.local, address(family, &id, REMOTE_AT)?);
+        let is_remote = client != vip && !client.is_loopback();
+        (protocol == TCP && is_remote).then_some(ClientConnection {
+            vip,
+            port,
+            client,
+            client_port,
+        })
+    }
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -51,7 +81,71 @@ struct Selector {
 /// # Errors
 /// If the kernel cannot list TCP sockets.
 pub fn list(addresses: &BTreeSet<IpAddr>) -> io::Result<Vec<Connection>> {
-    dump(CONNECTED, CONNECTED, |found| addresses.contains(&found.local))
+    let mut all = Vec::new();
+    dump(&[(TCP, CONNECTED), (UDP, CONNECTED)], |found| {
+        all.extend(addresses.contains(&found.local).then_some(found));
+    })?;
+    Ok(all)
+}
+
+/// At most `limit` of the TCP connections between `vips` and their clients.
+///
+/// # Errors
+/// If the kernel cannot list TCP sockets.
+pub fn with_clients(vips: &BTreeSet<IpAddr>, limit: usize) -> io::Result<Vec<ClientConnection>> {
+    let mut all = Vec::new();
+    dump(&[(TCP, CONNECTED)], |found| {
+        if all.len() < limit && vips.contains(&found.local) {
+            all.extend(found.with_client());
+        }
+    })?;
+    Ok(all)
+}
+
+/// How many TCP connections this host has ever accepted, and how many it has. This is far cheaper
+/// than a list, for which the kernel walks its whole hash table.
+#[must_use]
+pub fn counts() -> Option<[u64; 2]> {
+    let text = std::fs::read_to_string("/proc/net/snmp").ok()?;
+    let mut rows = text.lines().filter(|line| line.starts_with("Tcp:"));
+    let columns = rows.next()?.split(' ').zip(rows.next()?.split(' '));
+    let count = |wanted| columns.clone().find(|(name, _)| *name == wanted)?.1.parse().ok();
+    Some([count("PassiveOpens")?, count("CurrEstab")?])
+}
+
+/// Looks for single connections on one interface.
+pub(crate) struct Lookup {
+    socket: Socket,
+    interface: u32,
+}
+
+impl Lookup {
+    pub(crate) fn open(interface: &str) -> io::Result<Self> {
+        Ok(Self { socket: open()?, interface: nix::net::if_::if_nametoindex(interface)? })
+    }
+
+    /// Whether this host has its end of the connection.
+    pub(crate) fn has(&self, connection: &ClientConnection) -> bool {
+        let mut id = [0; ID_LENGTH];
+        let mut write = |at: usize, bytes: &[u8]| id[at..at + bytes.len()].copy_from_slice(bytes);
+        write(0, [connection.port, connection.client_port].map(u16::to_be_bytes).as_flattened());
+        for (at, address) in [(LOCAL_AT, connection.vip), (REMOTE_AT, connection.client)] {
+            match address {
+                IpAddr::V4(address) => write(at, &address.octets()),
+                IpAddr::V6(address) => write(at, &address.octets()),
+            }
+        }
+        write(INTERFACE_AT, &self.interface.to_ne_bytes());
+        // `INET_DIAG_NOCOOKIE`
+        write(COOKIE_AT, &[0xff; 8]);
+        let family = if connection.vip.is_ipv4() { INET } else { INET6 };
+        let request =
+            Selector { family, protocol: TCP, id }.request(SOCK_DIAG_BY_FAMILY, NLM_F_ACK, 0);
+        // Without the connection, the kernel replies with the port's listener, or with an error.
+        let mut state = None;
+        let _ = exchange(&self.socket, &request, |message| state = message.get(1).copied());
+        state.is_some_and(|state| (CONNECTED | SYN_RECEIVED) & (1 << state) != 0)
+    }
 }
 
 /// The protocols and local addresses on which programs wait for clients.
@@ -59,27 +153,25 @@ pub fn list(addresses: &BTreeSet<IpAddr>) -> io::Result<Vec<Connection>> {
 /// # Errors
 /// If the kernel cannot list TCP sockets.
 pub fn listeners() -> io::Result<Vec<(Protocol, std::net::SocketAddr)>> {
-    let all = dump(LISTENING, UNCONNECTED, |_| true)?.into_iter().map(|found| {
+    let mut all = Vec::new();
+    dump(&[(TCP, LISTENING), (UDP, UNCONNECTED)], |found| {
         let Selector { protocol, id, .. } = found.selector;
         let protocol = if protocol == TCP { Protocol::Tcp } else { Protocol::Udp };
-        (protocol, (found.local, u16::from_be_bytes([id[0], id[1]])).into())
-    });
-    Ok(all.collect())
+        all.push((protocol, (found.local, u16::from_be_bytes([id[0], id[1]])).into()));
+    })?;
+    Ok(all)
 }
 
-fn dump(
-    tcp_states: u32,
-    udp_states: u32,
-    is_wanted: impl Fn(&Connection) -> bool,
-) -> io::Result<Vec<Connection>> {
-    let (socket, mut found) = (open()?, Vec::new());
+/// Passes the sockets of these protocols and states to `each`.
+fn dump(kinds: &[(u8, u32)], mut each: impl FnMut(Connection)) -> io::Result<()> {
+    let socket = open()?;
     // An IPv6 socket can have an IPv4 address too.
-    for (family, protocol) in [(INET, TCP), (INET6, TCP), (INET, UDP), (INET6, UDP)] {
+    for (family, &(protocol, states)) in kinds.iter().flat_map(|kind| [(INET, kind), (INET6, kind)])
+    {
         let all = Selector { family, protocol, id: [0; ID_LENGTH] };
-        let states = if protocol == TCP { tcp_states } else { udp_states };
         let request = all.request(SOCK_DIAG_BY_FAMILY, NLM_F_DUMP, states);
         let listed = exchange(&socket, &request, |message| {
-            found.extend(parse(message, protocol).filter(&is_wanted));
+            parse(message, protocol).into_iter().for_each(&mut each);
         });
         match listed {
             // The kernel lacks `udp_diag`.
@@ -87,7 +179,7 @@ fn dump(
             listed => listed?,
         }
     }
-    Ok(found)
+    Ok(())
 }
 
 /// Ends the connections. Their programs get `ECONNABORTED`.
@@ -122,11 +214,15 @@ impl Selector {
 /// Reads an `inet_diag_msg`.
 fn parse(message: &[u8], protocol: u8) -> Option<Connection> {
     let (family, id) = (*message.first()?, field::<ID_LENGTH>(message, 4)?);
-    let local = match family {
-        INET => IpAddr::from(field::<4>(&id, 4)?),
-        _ => IpAddr::from(field::<16>(&id, 4)?).to_canonical(),
-    };
+    let local = address(family, &id, LOCAL_AT)?;
     Some(Connection { local, selector: Selector { family, protocol, id } })
+}
+
+fn address(family: u8, id: &[u8], offset: usize) -> Option<IpAddr> {
+    Some(match family {
+        INET => IpAddr::from(field::<4>(id, offset)?),
+        _ => IpAddr::from(field::<16>(id, offset)?).to_canonical(),
+    })
 }
 
 fn open() -> io::Result<Socket> {
@@ -138,8 +234,10 @@ fn open() -> io::Result<Socket> {
 /// Sends a request, and passes the payload of each reply to `each`, up to the final status.
 fn exchange(socket: &Socket, request: &[u8], mut each: impl FnMut(&[u8])) -> io::Result<()> {
     socket.send(request, 0)?;
+    let mut datagram = Vec::with_capacity(DATAGRAM_MAX);
     loop {
-        let (datagram, _) = socket.recv_from_full()?;
+        datagram.clear();
+        socket.recv(&mut datagram, 0)?;
         let mut rest = datagram.as_slice();
         while !rest.is_empty() {
             let (kind, payload) = take_message(&mut rest).ok_or(io::ErrorKind::InvalidData)?;

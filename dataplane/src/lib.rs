@@ -43,6 +43,7 @@ mod socket_filter;
 mod sources;
 pub mod sync_pace;
 pub mod sysctl;
+pub mod tickle;
 pub mod vrrp;
 mod watch;
 

@@ -11,4 +11,5 @@ pub mod pace;
 pub mod plan;
 pub mod realserver;
 pub mod service;
+pub mod tickle;
 pub mod vrrp;

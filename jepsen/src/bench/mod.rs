@@ -4,6 +4,7 @@ pub mod adverts;
 pub mod balancing;
 pub mod checks;
 pub mod command;
+pub mod connections;
 pub mod convergence;
 pub mod crowd;
 pub mod durability;
@@ -25,6 +26,7 @@ pub mod renewals;
 pub mod rolling;
 pub mod steady;
 mod usage;
+pub mod waiting_clients;
 pub mod writes;
 
 use std::time::Duration;

@@ -53,6 +53,17 @@ pub(super) fn tree_wake_ups(process: &Process) -> u64 {
     process.tree().into_iter().flat_map(threads).flatten().filter_map(count).sum()
 }
 
+/// The CPU time of those threads of a process whose names begin with `prefix`.
+pub(super) fn thread_cpu_ns(pid: i32, prefix: &str) -> u64 {
+    let used = |thread: std::fs::DirEntry| {
+        let read = |file| std::fs::read_to_string(thread.path().join(file)).ok();
+        read("comm").filter(|name| name.starts_with(prefix))?;
+        read("schedstat")?.split(' ').next()?.parse::<u64>().ok()
+    };
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten();
+    threads.flatten().filter_map(used).sum()
+}
+
 /// The resident memory of a program and its descendants.
 pub(super) fn tree_rss_mib(process: &Process) -> f64 {
     process.tree().into_iter().filter_map(|pid| rss_mib(pid).ok()).sum()

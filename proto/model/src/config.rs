@@ -88,6 +88,12 @@ pub struct Global {
     /// milliseconds. Default: a minute.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub drain_timeout_ms: Option<u32>,
+    /// Whether a new holder tickles the former holder's clients. Default: true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tickle: Option<bool>,
+    /// VIPs behind the BPF fence get a lifetime that needs no renewal.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub long_vip_lifetime: bool,
 }
 
 /// A virtual router: one VRID, one interface and the VIPs that move together.

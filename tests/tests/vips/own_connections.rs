@@ -7,9 +7,9 @@ use leasehold_lab::cluster::{Cluster, Plan, SOON};
 use leasehold_lab::{Result, Signal, find_binary};
 use socket2::{Domain, Socket, Type};
 
-const VIPS: [&str; 2] = ["192.168.1.100", "fd77::100"];
+pub(crate) const VIPS: [&str; 2] = ["192.168.1.100", "fd77::100"];
 
-const CONFIG: &str = "[instance.web]\nvirtual_router_id = 1\ninterface = \"eth0\"\n\
+pub(crate) const CONFIG: &str = "[instance.web]\nvirtual_router_id = 1\ninterface = \"eth0\"\n\
     virtual_ipaddress = [\"192.168.1.100/24\"]\nvirtual_ipaddress_excluded = [\"fd77::100/64\"]\n";
 
 /// Sockets with the same local address.
@@ -59,7 +59,7 @@ impl Sockets {
     }
 }
 
-fn serving(directors: usize) -> Result<Cluster> {
+pub(crate) fn serving(directors: usize) -> Result<Cluster> {
     let plan = Plan { directors, subnet6: Some("fd77::/64"), ..Plan::new(find_binary()?) };
     let cluster = Cluster::start(&plan)?;
     cluster.apply("toml", CONFIG)?;

@@ -38,9 +38,18 @@ impl Arp {
     /// A gratuitous ARP: a broadcast request for the sender's own address.
     #[must_use]
     pub fn gratuitous(address: Ipv4Addr, mac: Mac) -> Self {
-        // RFC 5227, 3: every stack accepts an announcement that is a request, while some stacks
+        // RFC 5227, 3: most stacks accept an announcement that is a request, while some stacks
         // drop a broadcast reply.
         Self::request(address, mac, address)
+    }
+
+    /// The frame of a gratuitous ARP as a broadcast reply, the only form that some routers accept.
+    #[must_use]
+    pub fn gratuitous_reply_frame(address: Ipv4Addr, mac: Mac) -> Vec<u8> {
+        // RFC 5944, 4.6: the target's hardware address is the sender's.
+        let operation = ArpOperation::Reply;
+        let reply = Self { operation, target_mac: mac, ..Self::gratuitous(address, mac) };
+        Ethernet::new(Mac::BROADCAST, mac, ethernet::ARP).frame(&reply.packet())
     }
 
     /// The packet without an Ethernet header.

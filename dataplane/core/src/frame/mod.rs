@@ -21,8 +21,8 @@ use std::net::IpAddr;
 
 /// The frame that announces to all neighbours that `address` is at `mac`.
 ///
-/// For IPv4, this is a gratuitous ARP request (RFC 5944, 4.6), which keepalived sends and every
-/// stack accepts. For IPv6, it is an unsolicited neighbour advertisement with the override flag
+/// For IPv4, this is a gratuitous ARP request (RFC 5944, 4.6), which keepalived sends and most
+/// stacks accept. For IPv6, it is an unsolicited neighbour advertisement with the override flag
 /// (RFC 4861, 7.2.6). `router` sets the router flag. If a neighbour clears that flag, hosts drop
 /// their default route through the neighbour (7.2.5).
 #[must_use]

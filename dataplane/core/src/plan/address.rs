@@ -34,7 +34,7 @@ pub struct Bound {
     pub scope: u8,
     /// IPv4 only: an earlier address of the same subnet is the primary.
     pub secondary: bool,
-    /// True for the machine's own address. Such an address lacks the short lifetime of a VIP.
+    /// True for the machine's own address. Such an address lacks the lifetime of a VIP.
     pub own: bool,
 }
 

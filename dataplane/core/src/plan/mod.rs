@@ -5,6 +5,7 @@
 
 mod address;
 mod announce;
+mod lifetime;
 mod local_network;
 mod macvlan;
 mod prefix_route;
@@ -19,6 +20,7 @@ pub use address::{
     served_by_own,
 };
 pub use announce::{Announced, Announcements};
+pub use lifetime::{Lifetime, Lifetimes, is_vip_lifetime, short_lifetime_s};
 pub use local_network::{LocalNetwork, local_networks};
 pub use macvlan::Macvlan;
 pub use prefix_route::{PrefixRouteOp, PrefixRoutes, prefix_network};

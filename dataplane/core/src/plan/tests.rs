@@ -279,3 +279,25 @@ proptest! {
         prop_assert_eq!(left, foreign);
     }
 }
+
+#[test]
+fn a_long_lifetime_is_set_once_and_ends_with_the_setting() {
+    let (vip, valid_for) = (binding("fd00::1", "eth0"), std::time::Duration::from_secs(3));
+    let (mut lifetimes, renewal) = (Lifetimes::default(), AddressOp::Bind(vip.clone()));
+    lifetimes.set_long_lived([vip.vip()].into());
+    assert!(!lifetimes.is_needless_renewal(&renewal));
+    let long = lifetimes.handle_bind(&vip, valid_for);
+    assert!(long.preferred_s > 365 * 86_400 && is_vip_lifetime(long.valid_s - 3650 * 86_400));
+    assert!(lifetimes.is_needless_renewal(&renewal));
+
+    lifetimes.set_long_lived([].into());
+    assert!(!lifetimes.is_needless_renewal(&renewal));
+    assert_eq!(lifetimes.handle_bind(&vip, valid_for), Lifetime { valid_s: 3, preferred_s: 0 });
+}
+
+#[test]
+fn leased_and_permanent_addresses_are_not_taken_for_vips() {
+    for valid_s in [61, 86_400, 3650 * 86_400, u32::MAX / 2, u32::MAX] {
+        assert!(!is_vip_lifetime(valid_s), "{valid_s}");
+    }
+}

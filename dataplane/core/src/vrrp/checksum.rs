@@ -26,7 +26,7 @@ impl Sum {
         Self(sum.0 + length as u64 + u64::from(PROTOCOL))
     }
 
-    fn octets(self, address: IpAddr) -> Self {
+    pub(crate) fn octets(self, address: IpAddr) -> Self {
         match address {
             IpAddr::V4(address) => self.add(&Ipv4Addr::octets(&address)),
             IpAddr::V6(address) => self.add(&Ipv6Addr::octets(&address)),

@@ -96,7 +96,8 @@ impl Fault {
                 cluster.daemon(leader.ok_or_else(none)?)?.kill_tree()
             }
             Fault::Move => {
-                let to = (0..cluster.nodes().len()).rev().find(|index| *index != holder);
+                let to = (0..cluster.nodes().len())
+                    .rfind(|index| *index != holder && !cluster.nodes()[*index].is_witness);
                 let to = &cluster.nodes()[to.unwrap_or_default()].name;
                 cluster.cli(holder, &["move", instance, "--to", to]).map(drop)
             }

@@ -8,6 +8,8 @@ pub mod exim;
 #[cfg(feature = "full")]
 pub mod faulty;
 #[cfg(feature = "full")]
+pub mod firewall;
+#[cfg(feature = "full")]
 pub mod keepalived;
 #[cfg(feature = "full")]
 pub mod many;

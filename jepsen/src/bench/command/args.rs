@@ -49,6 +49,16 @@ pub enum Bench {
         #[arg(long, value_parser = fault_named)]
         fault: Vec<Fault>,
     },
+    /// Measure how long a waiting psql and a waiting HTTP client take to work again, beside keepalived
+    WaitingClients {
+        #[arg(long, default_value_t = 3)]
+        runs: usize,
+    },
+    /// Measure the cost and the speed of tickles with many open connections
+    Connections {
+        #[arg(long, value_delimiter = ',', default_value = "0,10000,100000")]
+        connections: Vec<usize>,
+    },
     /// Measure the faults of a pair with an arbiter, beside keepalived
     Pair(Pair),
     /// Measure pairs whose preferred director's link flaps and then stays down, beside keepalived

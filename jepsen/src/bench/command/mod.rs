@@ -9,9 +9,9 @@ use std::time::Duration;
 use crate::bench::balancing::{BalancingCluster, Change, LoadResults as Served};
 use crate::bench::writes::{changes, narrow, upgrade};
 use crate::bench::{
-    adverts, checks, convergence, crowd, durability, failover, flapping, headline, idle,
-    interfaces, migration, overload, pair, quorum, rates, removal, renewals, rolling, spread,
-    steady, writes,
+    adverts, checks, connections, convergence, crowd, durability, failover, flapping, headline,
+    idle, interfaces, migration, overload, pair, quorum, rates, removal, renewals, rolling, spread,
+    steady, waiting_clients, writes,
 };
 use clap::ValueEnum;
 use leasehold_lab::cluster::Fault;
@@ -29,6 +29,8 @@ pub fn run(bench: Bench) -> Result<bool, LabError> {
             let faults = if fault.is_empty() { &Fault::ALL[..] } else { &fault };
             print_failover(binary, profile.name(), faults, runs, keepalived)
         }
+        Bench::WaitingClients { runs } => print_waiting_clients(&binary, runs),
+        Bench::Connections { connections } => print_connections(&binary, &connections),
         Bench::Pair(args) => print_pair(binary, args),
         Bench::Flapping { seconds, seed } => print_flapping(binary, seed, seconds),
         Bench::Renewals { runs, leader_faults } => {
@@ -100,6 +102,19 @@ fn print_headline(binary: PathBuf, runs: usize) -> Result<bool, LabError> {
     let (kind, span) = (checks::Kind::Tcp, Duration::from_secs(30));
     let plan = checks::Plan { kind, numbers: vec![10_000], span, one_core: false, held: false };
     Ok(print_checks(binary, plan)? && is_exclusive)
+}
+
+fn print_waiting_clients(binary: &Path, runs: usize) -> Result<bool, LabError> {
+    println!("{}", waiting_clients::HEAD);
+    waiting_clients::run(binary, runs, |row| println!("{row}"))
+}
+
+fn print_connections(binary: &Path, counts: &[usize]) -> Result<bool, LabError> {
+    println!("{}", connections::HEAD);
+    for (count, tickle) in counts.iter().flat_map(|count| [(*count, false), (*count, true)]) {
+        println!("{}", connections::run(binary, count, tickle)?);
+    }
+    Ok(true)
 }
 
 fn print_flapping(binary: PathBuf, seed: u64, seconds: u64) -> Result<bool, LabError> {

@@ -11,5 +11,6 @@ pub mod notify;
 pub mod other_clusters;
 pub mod sent_probes;
 pub mod serving;
+pub mod tickles;
 pub mod tracking;
 pub mod yielding;

@@ -31,7 +31,7 @@ use crate::support::on_demand::OnDemand;
 /// writer exits.
 #[derive(Default)]
 pub(super) struct Channels {
-    /// lease → kernel, services: the desired state of the kernel.
+    /// lease → kernel, services, tickles: the desired state of the kernel.
     pub(super) desired: Latest<Desired>,
     /// lease → all: the open leases and their deadlines.
     pub(super) open: Latest<OpenLeases>,
@@ -47,7 +47,7 @@ pub(super) struct Channels {
     pub(super) handed_over: Latest<u64>,
     /// kernel → notify: the groups that may have an address bound.
     pub(super) bound: Latest<BTreeSet<GroupId>>,
-    /// kernel → cloud, holder probe: the leases under which all VIPs were bound.
+    /// kernel → cloud, tickles, holder probe: the leases under which all VIPs were bound.
     pub(super) taken: Latest<BTreeMap<GroupId, Epoch>>,
     /// kernel → vrrp: the VIPs that another program on this machine has bound.
     pub(super) claims: Latest<ClaimedVips>,

@@ -22,9 +22,11 @@ pub(crate) mod tracking;
 pub(crate) mod vrrp;
 
 pub(crate) mod adverts;
-pub(crate) mod holding;
 pub mod leftovers;
+pub(crate) mod tickles;
 
 mod hmac_keys;
+pub(crate) mod holding;
 
+pub use migration::unmask_keepalived;
 pub use tracking::processes::processes_named;

@@ -9,6 +9,7 @@ mod disk;
 mod empty_host;
 mod forwarding;
 mod identity;
+mod lifetimes;
 mod machine;
 mod neighbours;
 mod paths;
@@ -18,6 +19,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::SystemTime;
 
+use leasehold_daemon::director::processes_named;
 use leasehold_daemon::support::paths::pin_dir;
 use leasehold_model::{Config, Instance, Role};
 use leasehold_node_config::document;
@@ -138,6 +140,8 @@ pub(crate) async fn examine(
     let vips: BTreeSet<_> = all.map(|vip| vip.address).collect();
     found.extend(machine::other_fences(&pin_dir(identity), &vips));
     found.extend(addresses::permanent(&config).await);
+    let is_running = |name: &str| processes_named(name).next().is_some();
+    found.extend(lifetimes::examine(&config, !has_no_fence, is_running));
     found.extend(addresses::room(&config, &settings.name));
     found.extend(neighbours::probe_vips(settings, &config, &report.status));
     found.extend(connectivity(&report.status));

@@ -1,6 +1,7 @@
 //! Validates the command line of a script. Scripts are run without a shell.
 
 use super::Check;
+use crate::shell::stops_keepalived;
 use crate::words;
 
 const WHOLE_PATH: &str = "use an absolute path";
@@ -52,17 +53,4 @@ impl Check {
             );
         }
     }
-}
-
-/// Whether some part of the command line looks like `pkill keepalived` or `systemctl stop keepalived`.
-fn stops_keepalived(command: &str) -> bool {
-    command.split([';', '|', '&']).any(|part| {
-        let has = |names: &[&str]| {
-            let words = part.split(|c: char| c.is_whitespace() || "'\"`()".contains(c));
-            words.filter_map(|word| word.rsplit('/').next()).any(|word| names.contains(&word))
-        };
-        has(&["keepalived", "keepalived.service", "keepalived.pid"])
-            && has(&["stop", "restart", "kill", "pkill", "killall"])
-            && !has(&["-0"])
-    })
 }

@@ -4,14 +4,17 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use leasehold_dataplane::fence::Fence;
+use leasehold_model::NodeId;
+use leasehold_node_core::host::tickles::ByVip;
 use tokio::sync::mpsc;
 
 use super::Daemon;
 use crate::director::health::summary;
 use crate::director::services::VirtualServers;
+use crate::director::tickles::exchange::ListSender;
 use crate::director::{
     after_fork, cloud, connectivity, handover, health, kernel, migration, notify, services,
-    tracking, vrrp,
+    tickles, tracking, vrrp,
 };
 use crate::member::arbiter;
 use crate::support::paths;
@@ -26,6 +29,7 @@ impl Daemon {
         &self,
         fence: Option<Fence>,
         data_dir: PathBuf,
+        received_lists: mpsc::Receiver<(NodeId, ByVip)>,
     ) -> anyhow::Result<Vec<(&'static str, Thread)>> {
         let Self { channels, settings, .. } = self;
         let (reannounce, lower_adverts) = (mpsc::channel(ADVERTS), mpsc::channel(ADVERTS));
@@ -35,34 +39,12 @@ impl Daemon {
         self.start_arbiter(data_dir.clone())?;
         self.start_tracking()?;
         self.start_migration()?;
+        let stranded = mpsc::channel(tickles::QUEUED_LISTS);
+        let tickles = self.start_tickles(data_dir.clone(), stranded.1, received_lists)?;
         self.start_cloud(data_dir)?;
         self.start_checks(server_changes.0)?;
         let services = self.start_services()?;
-        let inputs = kernel::Inputs {
-            node: settings.node,
-            name: settings.name.clone(),
-            fence,
-            pin_dir: self.pin_dir.clone(),
-            timing: self.timing,
-            sources: self.dialer.sources.clone(),
-            state: self.raft.state(),
-            desired: channels.desired.reader(),
-            open: self.pin_dir.is_none().then(|| channels.open.reader()),
-            services_ready: channels.services_ready.reader(),
-            clearance: channels.clearance.reader(),
-            reannounce: reannounce.1,
-            pace: self.pace.clone(),
-            programmed: channels.programmed.writer(),
-            report: self.report.clone(),
-            bound: channels.bound.writer(),
-            taken: channels.taken.writer(),
-            outages: self.outages.clone(),
-            claims: channels.claims.writer(),
-            interfaces: channels.interfaces.writer(),
-            reporter: self.reporter.clone(),
-            orders: self.orders.clone(),
-        };
-        let kernel = thread::spawn("kernel", move || kernel::run(inputs))?;
+        let kernel = self.start_kernel(fence, reannounce.1, stranded.0)?;
         let notify = notify::spawn(notify::Inputs {
             name: settings.name.clone(),
             state: self.state.clone(),
@@ -96,7 +78,67 @@ impl Daemon {
         };
         let vrrp = thread::spawn("vrrp", move || vrrp::run(inputs))?;
         // The notify thread exits last: it reports STOP after the leases are closed.
-        Ok(vec![("kernel", kernel), ("vrrp", vrrp), ("services", services), ("notify", notify)])
+        Ok(vec![
+            ("kernel", kernel),
+            ("vrrp", vrrp),
+            ("services", services),
+            ("tickles", tickles),
+            ("notify", notify),
+        ])
+    }
+
+    fn start_kernel(
+        &self,
+        fence: Option<Fence>,
+        reannounce: mpsc::Receiver<String>,
+        stranded: mpsc::Sender<ByVip>,
+    ) -> anyhow::Result<Thread> {
+        let Self { channels, settings, .. } = self;
+        let inputs = kernel::Inputs {
+            node: settings.node,
+            name: settings.name.clone(),
+            fence,
+            pin_dir: self.pin_dir.clone(),
+            timing: self.timing,
+            sources: self.dialer.sources.clone(),
+            state: self.raft.state(),
+            desired: channels.desired.reader(),
+            open: self.pin_dir.is_none().then(|| channels.open.reader()),
+            services_ready: channels.services_ready.reader(),
+            clearance: channels.clearance.reader(),
+            reannounce,
+            stranded,
+            pace: self.pace.clone(),
+            programmed: channels.programmed.writer(),
+            report: self.report.clone(),
+            bound: channels.bound.writer(),
+            taken: channels.taken.writer(),
+            outages: self.outages.clone(),
+            claims: channels.claims.writer(),
+            interfaces: channels.interfaces.writer(),
+            reporter: self.reporter.clone(),
+            orders: self.orders.clone(),
+        };
+        thread::spawn("kernel", move || kernel::run(inputs))
+    }
+
+    fn start_tickles(
+        &self,
+        data_dir: PathBuf,
+        stranded: mpsc::Receiver<ByVip>,
+        received: mpsc::Receiver<(NodeId, ByVip)>,
+    ) -> anyhow::Result<Thread> {
+        let inputs = tickles::Inputs {
+            node: self.settings.node,
+            data_dir,
+            state: self.raft.state(),
+            desired: self.channels.desired.reader(),
+            holding: self.channels.holding(),
+            stranded,
+            received,
+            sender: ListSender::new(self.raft.clone(), self.dialer.clone()),
+        };
+        thread::spawn("tickles", move || tickles::run(inputs))
     }
 
     fn start_arbiter(&self, data_dir: PathBuf) -> anyhow::Result<()> {

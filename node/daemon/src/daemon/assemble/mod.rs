@@ -10,7 +10,8 @@ use std::sync::Arc;
 use anyhow::Context;
 use leasehold_dataplane::fence::{Fence, Gate};
 use leasehold_dataplane::pace::Pace;
-use leasehold_model::{MemberReport, Role};
+use leasehold_model::{MemberReport, NodeId, Role};
+use leasehold_node_core::host::tickles::ByVip;
 use leasehold_node_core::lease::member::{self, Fencing};
 use leasehold_node_lease::holding::{self, Order};
 use leasehold_node_lease::{
@@ -46,7 +47,8 @@ use crate::api::timing::ClusterTiming;
 use crate::api::timing::change::tune;
 use crate::api::{http, metrics};
 use crate::director::guard::pipe::GuardPipe;
-use crate::director::{guard, lease, own_real_servers};
+use crate::director::tickles::exchange::ListReceiver;
+use crate::director::{guard, lease, own_real_servers, tickles};
 use crate::member::datagrams::Sockets;
 use crate::member::delivery::Delivery;
 use crate::member::dial::Dialer;
@@ -87,6 +89,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     start_membership(&raft, &settings, &dialer, operators);
 
     let (orders, orders_reader) = mpsc::channel(ORDERS);
+    let (received_lists, lists_reader) = mpsc::channel(tickles::QUEUED_LISTS);
     let (channels, report) = (Channels::default(), ReportSender::new(parts.first_report));
     tokio::spawn(own_real_servers::record(raft.clone(), report.subscribe()));
     let daemon = Daemon {
@@ -101,6 +104,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         outages: saved_outages::restore(directory.path(), (settings.node, settings.incarnation)),
         delivery: Delivery::new(report.clone()),
         orders,
+        received_lists,
         settings,
         timing,
         raft: raft.clone(),
@@ -126,7 +130,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     let (to_voters, voter) = daemon.to_voters(&address);
     let lease = daemon.start_lease(parts.fencing, gate, pipe, orders_reader, to_voters)?;
     let threads = match daemon.settings.role {
-        Role::Director => daemon.start_director(fence, guarded.data_dir)?,
+        Role::Director => daemon.start_director(fence, guarded.data_dir, lists_reader)?,
         Role::Witness => Vec::new(),
     };
     let (control, ending) =
@@ -194,6 +198,7 @@ struct Daemon {
     own_report: watch::Receiver<MemberReport>,
     state: Paced<Arc<State>>,
     orders: mpsc::Sender<Order>,
+    received_lists: mpsc::Sender<(NodeId, ByVip)>,
     reporter: Reporter,
     outages: Outages,
     delivery: Delivery,
@@ -449,6 +454,7 @@ impl Daemon {
                 voter,
                 outages: self.outages.clone(),
             },
+            lists: ListReceiver { state: raft.state(), received: self.received_lists.clone() },
             admission: AdmissionService {
                 raft: raft.clone(),
                 dialer: dialer.clone(),

@@ -59,4 +59,6 @@ pub(crate) struct Cluster {
     pub(crate) leading: bool,
     /// The other members.
     pub(crate) peers: Vec<(NodeId, Peer)>,
+    /// The peers that get the list of this host's connections.
+    pub(crate) list_recipients: Vec<NodeId>,
 }

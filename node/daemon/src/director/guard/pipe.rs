@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use leasehold_model::{BootNanos, GroupId, NodeId, SharedMap, Zoned};
+use leasehold_node_core::host::tickles::recipients;
 use leasehold_raft::Peer;
 use leasehold_raft::lease::Timing;
 use leasehold_raft::state::{Lease, Member, State};
@@ -94,7 +95,8 @@ impl GuardPipe {
                 address: member.address.clone(),
             };
             let peers = others.map(|(id, member)| (*id, peer(member))).collect();
-            let cluster = Cluster { leading, peers };
+            let list_recipients = recipients(state, self.node).map(|(node, _)| node).collect();
+            let cluster = Cluster { leading, peers, list_recipients };
             if cluster != self.sent.cluster {
                 self.sent.cluster = cluster.clone();
                 self.write(&Line::Cluster(cluster));

@@ -5,15 +5,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::anyhow;
+use futures::FutureExt;
 use leasehold_model::NodeId;
 use leasehold_node_lease::lease_name;
 use leasehold_proto::peer::DaemonDiedRequest;
 use leasehold_proto::peer::lease_client::LeaseClient;
 use leasehold_raft::Peer;
 use leasehold_raft::identity::Identity;
+use leasehold_raft::network::into_transport;
 use tokio::task::JoinSet;
+use tonic::transport::Channel;
 
 use super::message::Cleanup;
+use crate::director::tickles;
 use crate::member::dial::{Dialer, read_sources};
 
 /// The time limit for notifying the peers. By then the cluster has detected the failure anyway.
@@ -28,7 +32,8 @@ fn handshake_limit(hung_after: Duration) -> Duration {
 pub(super) type PeerResults = Vec<(String, anyhow::Result<()>)>;
 
 /// Calls all peers in parallel. If the daemon was the leader, the first peer reached is asked to
-/// stand for election at once, which saves the election timeout.
+/// stand for election at once, which saves the election timeout. The directors then get the list of
+/// this host's connections, so that the next holder can tickle the newest ones too.
 pub(super) async fn notify_peers(identity: Identity, cleanup: &Cleanup) -> PeerResults {
     // Don't use a VIP as the source address: the VIPs are still bound, but the fence drops their
     // traffic.
@@ -39,6 +44,7 @@ pub(super) async fn notify_peers(identity: Identity, cleanup: &Cleanup) -> PeerR
     let mut calls = JoinSet::new();
     // True once a peer was asked to stand for election, or if no election is needed.
     let asked = Arc::new(AtomicBool::new(!cleanup.cluster.leading));
+    let lists = tickles::exchange::list_open(cleanup.vips.clone()).shared();
     for (node, Peer { name, address }) in cleanup.cluster.peers.iter().cloned() {
         let request = DaemonDiedRequest {
             node: dialer.identity.node().0,
@@ -47,7 +53,15 @@ pub(super) async fn notify_peers(identity: Identity, cleanup: &Cleanup) -> PeerR
             stand_for_election: false,
         };
         let call = notify_peer(dialer.clone(), node, address, handshake, request, asked.clone());
-        calls.spawn(async move { (name, call.await) });
+        let is_recipient = cleanup.cluster.list_recipients.contains(&node);
+        let lists = (is_recipient && !cleanup.held.is_empty()).then(|| lists.clone());
+        calls.spawn(async move {
+            let notified = call.await;
+            if let (Ok(channel), Some(lists)) = (&notified, lists) {
+                tickles::exchange::send_once(into_transport(channel.clone()), lists.await).await;
+            }
+            (name, notified.map(drop))
+        });
     }
     let mut results = PeerResults::new();
     let all = async {
@@ -72,13 +86,13 @@ async fn notify_peer(
     handshake: Duration,
     mut request: DaemonDiedRequest,
     asked: Arc<AtomicBool>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Channel> {
     let channel = dialer.open(peer, &address, handshake / 2);
     let channel = tokio::time::timeout(handshake, channel).await??;
     // Only the first peer to connect stands for election.
     request.stand_for_election = !asked.swap(true, Ordering::Relaxed);
-    LeaseClient::new(channel).daemon_died(request).await?;
-    Ok(())
+    LeaseClient::new(channel.clone()).daemon_died(request).await?;
+    Ok(channel)
 }
 
 #[cfg(test)]

@@ -35,6 +35,7 @@ use leasehold_dataplane::{DataplaneError, Kernel, Sources, Watch};
 use leasehold_model::{Epoch, GroupId, NodeId, Zoned};
 use leasehold_node_core::host::other_clusters::Clearance;
 use leasehold_node_core::host::serving::Serving;
+use leasehold_node_core::host::tickles::ByVip;
 use leasehold_node_core::host::yielding::ClaimedVips;
 use leasehold_node_core::lease::member::{Desired, OpenLeases};
 use leasehold_node_core::lease::report::Fact;
@@ -88,6 +89,8 @@ pub(crate) struct Inputs {
     pub(crate) taken: watch::Sender<BTreeMap<GroupId, Epoch>>,
     /// The VIPs that another program on this machine has bound.
     pub(crate) claims: watch::Sender<ClaimedVips>,
+    /// The connections of VIPs that have left, for the next holder to tickle.
+    pub(crate) stranded: mpsc::Sender<ByVip>,
     pub(crate) interfaces: watch::Sender<BTreeMap<String, Link>>,
     /// The initial timing. The thread replaces it when the log sets another.
     pub(crate) timing: Timing,

@@ -18,6 +18,7 @@ pub(super) struct Announcement {
     interface: String,
     /// `None` for a VIP that another program has bound.
     group: Option<GroupId>,
+    is_arp_reply: bool,
 }
 
 impl Announcement {
@@ -26,6 +27,7 @@ impl Announcement {
             address: binding.address,
             interface: binding.interface.clone(),
             group: Some(binding.group),
+            is_arp_reply: false,
         }
     }
 }
@@ -55,7 +57,7 @@ impl KernelThread {
         for Bound { address, interface, .. } in claimed {
             self.queue(
                 Purpose::FirstAnnouncement,
-                Announcement { address, interface, group: None },
+                Announcement { address, interface, group: None, is_arp_reply: false },
                 1,
             );
         }
@@ -96,7 +98,12 @@ impl KernelThread {
 
     fn queue(&mut self, purpose: Purpose, announcement: Announcement, copies: u32) {
         let lane = self.inputs.pace.lane(&announcement.interface, announcement.address);
-        self.backlog.push(lane, purpose, announcement, copies);
+        self.backlog.push(lane.clone(), purpose, announcement.clone(), copies);
+        if announcement.address.is_ipv4() {
+            // Few routers need the reply, so it must not delay another VIP's first announcement.
+            let reply = Announcement { is_arp_reply: true, ..announcement };
+            self.backlog.push(lane, Purpose::RepeatedAnnouncement, reply, 1);
+        }
     }
 
     /// Sends the announcements whose turn has come.
@@ -107,8 +114,13 @@ impl KernelThread {
             |_, announcement| self.may_announce(announcement),
         );
         self.backlog = backlog;
-        let vips = due.iter().map(|due| (due.interface.as_str(), due.address));
-        if let Err(error) = self.kernel.announcer.announce(vips).await {
+        let vips = |is_arp_reply| {
+            let matching = due.iter().filter(move |due| due.is_arp_reply == is_arp_reply);
+            matching.map(|due| (due.interface.as_str(), due.address))
+        };
+        let announcer = &self.kernel.announcer;
+        let announced = announcer.announce(vips(false)).await;
+        if let Err(error) = announced.and(announcer.announce_by_replies(vips(true)).await) {
             // Announcements are repeated anyway.
             tracing::warn!(%error, "could not announce VIPs to the network");
         }
@@ -116,7 +128,7 @@ impl KernelThread {
 
     /// Whether the VIP is still served here. Only a BPF fence would drop the frame otherwise.
     fn may_announce(&self, announcement: &Announcement) -> bool {
-        let Announcement { address, interface, group } = announcement;
+        let Announcement { address, interface, group, .. } = announcement;
         let Some(group) = group else { return self.claims.is_free(*address) };
         self.serving.bound().contains(&Zoned::new(*address, interface))
             && self.lifetime_of(*group, self.serving.desired()).is_some()

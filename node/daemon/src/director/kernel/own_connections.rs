@@ -13,6 +13,7 @@ use leasehold_dataplane::plan::in_any_zone;
 use leasehold_model::Zoned;
 use leasehold_node_core::host::departures::Departures;
 use leasehold_node_core::host::serving::AfterPass;
+use leasehold_node_core::host::tickles::{CONNECTIONS_MAX, by_vip};
 use tokio::task::JoinSet;
 
 use super::KernelThread;
@@ -71,7 +72,14 @@ impl KernelThread {
         let state = self.inputs.state.borrow_and_update().clone();
         let left = self.connections.departures.take_left(&state, self.inputs.node, boot_now());
         if !left.is_empty() {
-            self.connections.job.spawn_blocking(move || connections::list(&left));
+            let stranded = self.inputs.stranded.clone();
+            self.connections.job.spawn_blocking(move || {
+                let found = connections::list(&left)?;
+                let clients = found.iter().filter_map(Connection::with_client);
+                // If the queue is full, the next holder still has the list of the last scan.
+                let _ = stranded.try_send(by_vip(clients.take(CONNECTIONS_MAX)));
+                Ok(found)
+            });
         }
     }
 

@@ -109,6 +109,7 @@ impl KernelThread {
         let is_stranded = |binding: &mut Binding| failed.contains_key(&binding.interface);
         let stranded: Vec<Binding> = pass.bindings.extract_if(.., is_stranded).collect();
         self.give_up(stranded.iter().map(|binding| (binding, failed[&binding.interface].as_str())));
+        self.update_long_lived(desired);
         let lifetimes = self.lifetimes(&pass.bindings, desired);
         pass.bindings.retain(|binding| lifetimes.contains_key(&binding.group));
         let shortest = lifetimes.values().min().copied().unwrap_or(self.valid_lifetime());

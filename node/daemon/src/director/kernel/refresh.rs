@@ -40,6 +40,16 @@ impl KernelThread {
         routed::lifetime(self.inputs.timing.ttl)
     }
 
+    /// Applies `long_vip_lifetime`. It leaves out the VIPs for which expiry is the only safeguard:
+    /// those without a fence, and those whose route must end with the lease.
+    pub(super) fn update_long_lived(&self, desired: &Desired) {
+        let is_wanted =
+            desired.state.config.global.long_vip_lifetime && self.kernel.fence.is_some();
+        let bindings = is_wanted.then(|| desired.bindings()).into_iter().flatten();
+        let vips = bindings.filter(|binding| !self.is_routed(binding)).map(Binding::vip);
+        self.kernel.addresses.set_long_lived(vips.collect());
+    }
+
     /// Renews all lifetimes in batches, so that a takeover waits for one batch at most, not for
     /// thousands of addresses.
     pub(super) async fn refresh_in_slices(&mut self) -> anyhow::Result<()> {

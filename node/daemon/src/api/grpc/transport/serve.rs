@@ -8,6 +8,7 @@ use leasehold_node_lease::{LeaseService, calling_node};
 use leasehold_proto::control::control_server::ControlServer;
 use leasehold_proto::peer::admission_server::AdmissionServer;
 use leasehold_proto::peer::lease_server::LeaseServer;
+use leasehold_proto::peer::tickles_server::TicklesServer;
 use leasehold_raft::identity::{Authenticator, Caller, Identity};
 use leasehold_raft::network::server_builder;
 use leasehold_raft::node::RaftNode;
@@ -28,6 +29,7 @@ use super::{revoked, standard_services};
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::members::admission::AdmissionService;
 use crate::api::limits::MESSAGE_LIMIT;
+use crate::director::tickles::exchange::ListReceiver;
 
 /// The size limit of a join request, which has only a token, a name, an address and a CSR.
 pub(crate) const JOIN_LIMIT: usize = 16 * 1024;
@@ -38,6 +40,7 @@ const STREAMS: u32 = 256;
 pub(crate) struct Services {
     pub(crate) raft: RaftNode,
     pub(crate) lease: LeaseService,
+    pub(crate) lists: ListReceiver,
     pub(crate) admission: AdmissionService,
     pub(crate) control: ControlService,
     /// The runtime for control API calls.
@@ -89,6 +92,8 @@ pub(crate) async fn peers(
         marking_authenticated(&limiter, services.state.clone(), identity.require_any(is_member));
     let raft = services.raft.raft_service(Some(Arc::new(calling_node)));
     let lease = LeaseServer::new(services.lease).max_decoding_message_size(MESSAGE_LIMIT);
+    let lists = TicklesServer::new(services.lists);
+    let lists = OnRuntime { service: lists, runtime: services.operators.clone() };
     let control = ControlServer::new(services.control).max_decoding_message_size(MESSAGE_LIMIT);
     let control = OnRuntime { service: control, runtime: services.operators };
     let control = RoleCheck { service: control, own: identity.rights() };
@@ -96,6 +101,7 @@ pub(crate) async fn peers(
     server_builder()
         .max_concurrent_streams(Some(STREAMS))
         .add_service(InterceptedService::new(raft, nodes.clone()))
+        .add_service(InterceptedService::new(lists, nodes.clone()))
         .add_service(InterceptedService::new(lease, nodes))
         .add_service(admission)
         .add_service(InterceptedService::new(control, anyone.clone()))

@@ -1,0 +1,42 @@
+//! Decides when a holder lists its connections, so that the lists take a bounded share of a core.
+
+use std::time::Duration;
+
+use leasehold_model::BootNanos;
+
+/// The pause after a scan, as a multiple of its CPU time: 0.5 % of a core.
+const PAUSE_FACTOR: u32 = 200;
+
+/// The same after a scan that has found no connection: 0.05 % of a core.
+const IDLE_PAUSE_FACTOR: u32 = 2000;
+
+/// This much unused time is saved up, so that the first clients after a quiet time need not wait.
+const SAVED_MAX: Duration = Duration::from_secs(20);
+
+/// The kernel's counters that change when a client connects or leaves. `None` if they are unknown.
+type Counts = Option<[u64; 2]>;
+
+#[derive(Debug, Default)]
+pub struct Scans {
+    not_before: BootNanos,
+    counts: Counts,
+}
+
+impl Scans {
+    #[must_use]
+    pub fn is_due(&self, counts: Counts, now: BootNanos) -> bool {
+        now >= self.not_before && (counts.is_none() || counts != self.counts)
+    }
+
+    /// A VIP may have returned to its connections, which changes no counter.
+    pub fn handle_takeover(&mut self) {
+        self.counts = None;
+    }
+
+    /// `counts` were read before the scan.
+    pub fn handle_scan(&mut self, counts: Counts, is_empty: bool, cost: Duration, now: BootNanos) {
+        let factor = if is_empty { IDLE_PAUSE_FACTOR } else { PAUSE_FACTOR };
+        let from = self.not_before.max(now.before(SAVED_MAX));
+        *self = Self { not_before: from.after(cost * factor), counts };
+    }
+}
