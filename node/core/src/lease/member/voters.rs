@@ -75,8 +75,9 @@ impl Member {
         let surrendered = || self.holder.leases().map(|lease| lease.surrendered);
         let cannot_release = is_cut_off && surrendered().any(|is_surrendered| is_surrendered);
         let can_report = !(cannot_release || (is_cut_off && self.delivery.has_news()));
+        let has_given_up_all = surrendered().min() == Some(true);
         // With no lease left to keep, further promises would only delay the next holder.
-        let is_silent = cannot_release && surrendered().all(|is_surrendered| is_surrendered);
+        let is_silent = cannot_release && has_given_up_all;
         let Some(renewals) = self.protocol.renewals_mut() else { return };
         if let Some(spare) = self.won_spare {
             renewals.handle_win(spare);
@@ -84,6 +85,9 @@ impl Member {
         if !renewals.has_quorum(now) {
             self.delivery.handle_fault(now);
         }
+        // The voters date an outage from the holder's last good renewal. Leases that have lapsed and
+        // were then given up do not reopen, so none may follow until they have ended.
+        let can_report = can_report && (renewals.was_well() || !has_given_up_all);
         if let Some(renewal) = renewals.poll_renewal(can_report, now).filter(|_| !is_silent) {
             self.commands.push_back(MemberCommand::Renew { renewal, voters: renewals.voters() });
         }

@@ -265,6 +265,11 @@ impl Renewals {
         now < self.deadline()
     }
 
+    /// [`Renewal::is_well`] of this member's last renewal.
+    pub(crate) fn was_well(&self) -> bool {
+        self.last_sent.is_well
+    }
+
     fn clearance(&self) -> Clearance {
         Clearance { waited: self.voter.waited(), cleared: self.renewer.cleared() }
     }

@@ -39,6 +39,10 @@ pub(super) struct Cluster {
     pub(super) without_raft: BTreeSet<NodeId>,
     /// These members get no log entries, but still report.
     pub(super) without_log: BTreeSet<NodeId>,
+    /// The releases of these members get lost.
+    pub(super) without_releases: BTreeSet<NodeId>,
+    /// When each member last sent a good renewal, from which the voters date an outage.
+    pub(super) last_well: BTreeMap<NodeId, BootNanos>,
     pub(super) renewals_sent: usize,
     pub(super) reports_sent: usize,
     /// The reports that the leader has published.
@@ -62,6 +66,8 @@ impl Cluster {
             cuts: BTreeSet::new(),
             without_raft: BTreeSet::new(),
             without_log: BTreeSet::new(),
+            without_releases: BTreeSet::new(),
+            last_well: BTreeMap::new(),
             renewals_sent: 0,
             reports_sent: 0,
             reports: Arc::default(),
@@ -136,6 +142,7 @@ impl Cluster {
                 MemberCommand::Kernel(KernelCommand::Close { .. }) => _ = self.fences.remove(&node),
                 MemberCommand::Renew { renewal, voters } => {
                     self.renewals_sent += 1;
+                    self.last_well.extend(renewal.is_well.then_some((node, now)));
                     for to in voters.into_iter().filter(|to| !self.cuts.contains(&(node, *to))) {
                         let voter = self.members.get_mut(&to);
                         let promise =
@@ -159,7 +166,9 @@ impl Cluster {
                     );
                     member.handle_answer(sent, Some(Vec::new()), now);
                 }
-                MemberCommand::Release { leases, cause } if has_raft => {
+                MemberCommand::Release { leases, cause }
+                    if has_raft && !self.without_releases.contains(&node) =>
+                {
                     self.leader.handle_release(0, node, leases, cause);
                 }
                 MemberCommand::Kernel(_)

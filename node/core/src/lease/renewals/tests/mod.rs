@@ -335,3 +335,23 @@ fn a_renewal_from_a_longer_history_clears_no_revocation() {
     cluster.run(TTL_MS / 2);
     assert_eq!(cluster.answerer(), Some(DS1));
 }
+
+#[test]
+fn a_holder_that_stops_during_a_lapse_does_not_seem_to_serve_again() {
+    let mut cluster = Cluster::serving();
+    for (first, second) in [(DS1, DS2), (DS1, DS3), (DS2, DS3)] {
+        cluster.cut(first, second);
+    }
+    cluster.run(2 * TTL_MS);
+    let lapsed_at = cluster.last_well[&DS1];
+    cluster.without_releases.insert(DS1);
+    let holder = cluster.members.get_mut(&DS1).unwrap();
+    holder.handle_surrender(&[(GROUP, Cause::Stopped)], cluster.now);
+    cluster.cuts.clear();
+    assert_eq!(cluster.run(TTL_MS / 2), TTL_MS / 2, "the outage goes on");
+    assert_eq!(cluster.last_well[&DS1], lapsed_at);
+
+    cluster.without_releases.clear();
+    cluster.run(2 * TTL_MS);
+    assert!(cluster.answerer().is_some() && cluster.last_well[&DS1] > lapsed_at);
+}
