@@ -15,12 +15,23 @@ use leasehold_raft::MissingEntries;
 use leasehold_raft::clock::{boot_now, unix_ms};
 use leasehold_raft::node::{Members, RaftNode};
 use leasehold_raft::state::{EVENTS, Event, State};
+use tokio::sync::watch;
 
 use crate::{ReportSender, governor};
 
 /// A new leader gives no preview for this long if it lacks a report from a member that seems to run.
 /// Placement waits less, since clients wait with it.
 const FIRST_REPORTS_WITHIN: Duration = Duration::from_millis(500);
+
+/// The `published` loss of the quorum, unless a leader has been found since.
+#[must_use]
+pub fn no_quorum(
+    raft: &RaftNode,
+    published: &watch::Receiver<Option<NoQuorum>>,
+) -> Option<NoQuorum> {
+    let lost = published.borrow().clone();
+    lost.filter(|_| !raft.has_working_leader())
+}
 
 #[must_use]
 pub fn presence(

@@ -76,8 +76,7 @@ impl Sender {
     }
 
     fn no_quorum(&self) -> Option<NoQuorum> {
-        let lost = self.no_quorum.borrow().clone();
-        lost.filter(|_| !self.raft.has_working_leader())
+        view::no_quorum(&self.raft, &self.no_quorum.subscribe())
     }
 
     /// Hands the message over, and returns the time until the reply. `None` without a connection.

@@ -14,7 +14,7 @@ use leasehold_model::{
 use leasehold_raft_core::state::State;
 
 use super::Fact;
-use crate::observability::real_servers::UNPROVEN;
+use crate::observability::real_servers::{UNPROVEN, is_unused};
 use crate::placement::timers::CHECKED_WITHIN;
 
 #[derive(Debug, Default)]
@@ -62,11 +62,10 @@ impl RealServerSummary {
             self.recovered_at.extend(server.map(|server| (key, now.after(check_cycle(server)))));
         }
         self.recovered_at.retain(|key, at| *at > now && !self.confirmed_at.contains_key(key));
-        let is_expected_down = |name: &RealName, real: &RealServer| {
-            new.contains(&name.server()) || real.is_out_of_service(state.overrides.get(name))
-        };
         let fact = Fact::RealServers {
-            down: summary(&excerpt, &health, why, is_expected_down),
+            down: summary(&excerpt, &health, why, |name, real| {
+                is_unused(state, new, name, Some(real))
+            }),
             too_few: self.conditions(&config, new, now),
         };
         (self.health, self.config) = (health, config);

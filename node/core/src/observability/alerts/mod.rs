@@ -46,8 +46,8 @@ pub fn is_sender(state: &State, node: NodeId, leads: bool, unrecorded: &AlertLog
             .is_some_and(|last| !last.faults.is_empty() || !last.undelivered.is_empty())
 }
 
-/// Whether a member that has a quorum again may drop this alert of its own: it is drained, and could
-/// tell nobody. Its network was down, as it is for a while after a reboot.
+/// Whether a daemon that has found its first leader may drop this alert of its own: it is drained,
+/// and could tell nobody. Its network was down, as it is for a while after a reboot.
 #[must_use]
 pub fn is_obsolete(alert: &Alert, state: &State) -> bool {
     let mut channels = Channel::all(&state.config.global.alerts).into_keys();

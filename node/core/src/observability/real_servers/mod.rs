@@ -6,7 +6,7 @@ mod tests;
 use std::collections::BTreeSet;
 use std::fmt;
 
-use leasehold_model::{Config, Down, RealName};
+use leasehold_model::{Config, Down, RealName, RealServer, ServerKey};
 use leasehold_raft_core::state::State;
 use serde::Serialize;
 
@@ -16,9 +16,19 @@ pub const UNPROVEN: &str = "no health check has passed yet";
 /// Whether an operator has taken the real server out of service, or has yet to put it in.
 #[must_use]
 pub fn is_expected_down(state: &State, name: &RealName) -> bool {
-    let real = state.config.real_server(name);
-    state.unfinished.new_servers.contains(&name.server())
-        || real.is_some_and(|(_, real)| real.is_out_of_service(state.overrides.get(name)))
+    let real = state.config.real_server(name).map(|(_, real)| real);
+    is_unused(state, &state.unfinished.new_servers, name, real)
+}
+
+/// [`is_expected_down`], if the virtual servers in `new` have never had clients.
+pub(crate) fn is_unused(
+    state: &State,
+    new: &BTreeSet<ServerKey>,
+    name: &RealName,
+    real: Option<&RealServer>,
+) -> bool {
+    new.contains(&name.server())
+        || real.is_some_and(|real| real.is_out_of_service(state.overrides.get(name)))
 }
 
 /// A director and its report of failed real servers.

@@ -19,8 +19,7 @@ impl View {
     }
 
     pub(crate) fn no_quorum(&self) -> Option<NoQuorum> {
-        let lost = self.no_quorum.borrow().clone();
-        lost.filter(|_| !self.raft.has_working_leader())
+        view::no_quorum(&self.raft, &self.no_quorum)
     }
 
     pub(crate) fn cluster_health(

@@ -40,7 +40,7 @@ impl Client {
     ) -> anyhow::Result<Reply> {
         let (host, _) = http::host_and_port(request.uri());
         let may_send = || permit.map_or(Ok(()), Permit::check);
-        let result = timeout(TIMEOUT, self.0.send(request, may_send, Some(BODY_MAX))).await;
+        let result = timeout(TIMEOUT, self.0.send(request, may_send, BODY_MAX)).await;
         let result = result.unwrap_or_else(|_| Err(anyhow!("no reply within {TIMEOUT:?}")));
         result.with_context(|| format!("calling {host}"))
     }

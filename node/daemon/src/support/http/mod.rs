@@ -74,18 +74,16 @@ impl Client {
         Self { ca_file, ..self }
     }
 
-    /// Sends `request` if `may_send` agrees once the connection is up. Without `body_max`, the reply's
-    /// body is not awaited. The caller limits the time.
+    /// Sends `request` if `may_send` agrees once the connection is up. The caller limits the time.
     pub(crate) async fn send(
         &self,
         request: Request<String>,
         may_send: impl FnOnce() -> anyhow::Result<()>,
-        body_max: Option<usize>,
+        body_max: usize,
     ) -> anyhow::Result<Reply> {
-        // Where the body is not awaited, a reset could cut the server off while it writes.
-        let mut connection = self.open(request.uri(), body_max.is_some()).await?;
+        let mut connection = self.open(request.uri(), true).await?;
         may_send()?;
-        connection.exchange(request, body_max).await
+        connection.exchange(request, Some(body_max)).await
     }
 
     /// Without `ends_with_reset`, the kernel would deliver an abandoned request after a partition.
