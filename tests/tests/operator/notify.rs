@@ -112,3 +112,32 @@ fn neither_a_slow_first_check_nor_a_rename_is_a_fault() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_failed_script_is_an_event_and_a_notice_until_it_succeeds() -> Result<()> {
+    let cluster = Cluster::start(&Plan::new(find_binary()?))?;
+    let web = instance("web", 88, &[[192, 168, 1, 100].into()]);
+    let settings = "director.ds1.priority = 200\nnotify_master = '/usr/bin/test -e /run/ready'\n";
+    let repair = |index: usize| cluster.nodes()[index].host.run("touch", &["/run/ready"]);
+    repair(1)?;
+    repair(2)?;
+    cluster.apply("toml", &(web + settings))?;
+    cluster.settled_on("web", 0)?;
+    let failure = "ds1: notify_master for INSTANCE \"web\" MASTER 200 exited with 1";
+    cluster.eventually_prints(1, &["events", "--instance", "web"], failure)?;
+    let status = cluster.eventually_prints(1, &["status"], failure)?;
+    assert!(status.contains("OK: 1 of 1"), "{status}");
+
+    repair(0)?;
+    for to in ["ds2", "ds1"] {
+        cluster.cli(0, &["move", "web", "--to", to])?;
+    }
+    cluster.wait_for("the notice to end", |this| {
+        let status = this.status(1)?;
+        (!status["health"]["conditions"]
+            .as_array()?
+            .iter()
+            .any(|found| found["code"] == "notify_failed"))
+        .then_some(())
+    })
+}

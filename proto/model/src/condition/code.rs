@@ -125,6 +125,10 @@ codes! {
     KeepalivedRunning, "keepalived_running", Warning, [],
         "run `systemctl disable --now keepalived` there, or `leasehold migrate forget` if it serves \
          other VIPs";
+    LeftToKeepalived, "left_to_keepalived", Ineligible, [],
+        "to take over, run `systemctl disable --now keepalived` on its backups and then on its \
+         master, and remove the VIP if it stays bound; to rehearse first, see migrating.md in the \
+         manual";
     Witness, "witness", Ineligible, [OfMember],
         "nothing to do";
     WitnessSecret, "witness_secret", Warning, [],
@@ -225,6 +229,9 @@ codes! {
         "remove the cause, which the director's log shows, or move the instance";
     NotifyKilled, "notify_killed", Warning, [],
         "raise `notify_timeout_ms` or repair the script, and then move the instance";
+    NotifyFailed, "notify_failed", Notice, [],
+        "do by hand what the script has left undone, and repair it; the notice ends when the script \
+         succeeds, or after an hour";
     NotifyCannotStart, "notify_cannot_start", Warning, [],
         "repair the script or its user, and then `touch` the script";
     ChannelFailing, "channel_failing", Notice, [],

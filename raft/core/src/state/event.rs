@@ -83,6 +83,12 @@ pub enum EventKind {
         node: String,
         finding: String,
     },
+    /// A notify script has failed on `node`. Since format 11.
+    NotifyFailed {
+        instances: Vec<String>,
+        node: String,
+        finding: String,
+    },
     /// A pause has ended by itself. Since format 9.
     PauseExpired,
     /// `count` events were not recorded, because they came too fast. They were real server changes
@@ -303,6 +309,7 @@ impl EventKind {
             Self::Moved(Move { instances, .. })
             | Self::Lapsed { instances, .. }
             | Self::AddressConflict { instances, .. }
+            | Self::NotifyFailed { instances, .. }
             | Self::Revised { instances, .. }
             | Self::Asked {
                 act: OperatorAction::Move { instances, .. } | OperatorAction::Unpin { instances },
@@ -334,6 +341,7 @@ impl EventKind {
                 | Self::Path { .. }
                 | Self::Repaired { .. }
                 | Self::AddressConflict { .. }
+                | Self::NotifyFailed { .. }
                 | Self::Omitted { .. }
                 | Self::Asked { act: OperatorAction::RealServer { .. }, .. }
         )

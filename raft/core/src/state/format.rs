@@ -7,9 +7,10 @@
 use super::client_checks::has_unproven;
 use super::common_results::has_other_items;
 use super::config_format::{
-    format_of, format_of_change, global_needs_format_10, has_shared, need_format_8, needs_format_9,
+    format_of, format_of_change, global_needs_format_10, global_needs_format_11, has_shared,
+    need_format_8, needs_format_9,
 };
-use super::{Command, JournalRecord, Member, State};
+use super::{Command, Event, EventKind, JournalRecord, Member, State};
 use crate::lease::Timing;
 
 /// The latest format that this version reads. Entries, snapshots and configurations are written in
@@ -33,13 +34,18 @@ use crate::lease::Timing;
 /// 10. [`Command::Forks`], [`Command::Overrule`], [`Command::ClientRecords`], checkpoints,
 ///     alerts, migrations, spare votes, earlier predecessors, and outages that the new holder records;
 /// 11. [`Command::Withdraw`], [`Command::Work`], `cluster_name`, the subjects of alerts, unproven
-///     directors, and common results of other tracked items than scripts.
+///     directors, the verification of a switch from keepalived,
+///     failed notify scripts, and common results of other tracked items than scripts.
 pub const FORMAT: u8 = 11;
+
+/// The first format with [`EventKind::NotifyFailed`].
+pub const NOTIFY_FAILURES: u8 = 11;
 
 /// The first format with [`Command::Work`].
 pub const UNFINISHED_WORK: u8 = 11;
 
-/// The first format with `cluster_name`, and with the subject of an [`Alert`](super::Alert).
+/// The first format with `cluster_name`, `tickle` and `long_vip_lifetime`, and with the subject of
+/// an [`Alert`](super::Alert).
 pub const SUBJECTS: u8 = 11;
 
 /// The first format with the common results of endpoints, processes and files.
@@ -119,6 +125,13 @@ impl Command {
             Self::Asked { command, .. } if let Self::Withdraw { .. } = &**command => WITHDRAWALS,
             Self::Forks(_) | Self::Overrule { .. } => VERDICTS,
             Self::Asked { command, .. } if let Self::Overrule { .. } = &**command => VERDICTS,
+            Self::Migration(change) if change.has_verification() => super::VERIFIED_SWITCH,
+            Self::Asked { command, .. }
+                if let Self::Migration(change) = &**command
+                    && change.has_verification() =>
+            {
+                super::VERIFIED_SWITCH
+            }
             Self::Migration(_) => MIGRATION,
             Self::Asked { command, .. } if let Self::Migration(_) = &**command => MIGRATION,
             Self::Transaction(all) if let [Self::Migration(_), ..] = all[..] => MIGRATION,
@@ -136,6 +149,7 @@ impl Command {
             Self::Alert(_) => ALERTS,
             Self::ClientRecords { records, .. } if has_unproven(records) => UNPROVEN_DIRECTORS,
             Self::ClientRecords { .. } => CLIENT_RECORDS,
+            Self::Record { news } if has_notify_failure(news) => NOTIFY_FAILURES,
             Self::Record { news } if news.iter().any(JournalRecord::has_precision) => OUTAGES,
             Self::Credentials(_) | Self::Enrol { .. } | Self::OwnRealServers { .. } => CREDENTIALS,
             Self::Asked { command, .. } if let Self::Credentials(_) = &**command => CREDENTIALS,
@@ -173,6 +187,15 @@ impl Command {
             | Self::Remove { .. } => FIRST,
         }
     }
+}
+
+fn is_notify_failure(event: &Event) -> bool {
+    matches!(event.what, EventKind::NotifyFailed { .. })
+}
+
+fn has_notify_failure(news: &[JournalRecord]) -> bool {
+    news.iter()
+        .any(|record| matches!(record, JournalRecord::Event(event) if is_notify_failure(event)))
 }
 
 fn format_of_timing(timing: &Timing) -> u8 {
@@ -216,8 +239,14 @@ impl State {
         let draft = self.draft.iter().map(|draft| &*draft.config);
         let documents: Vec<_> =
             self.history.documents().chain(draft).chain([&*self.config]).collect();
-        if documents.iter().any(|config| config.global.cluster_name.is_some()) {
+        if documents.iter().any(|config| global_needs_format_11(&config.global)) {
             return SUBJECTS;
+        }
+        if self.journal.events().any(|event| is_notify_failure(event)) {
+            return NOTIFY_FAILURES;
+        }
+        if self.migration.as_ref().is_some_and(|migration| migration.has_verification()) {
+            return super::VERIFIED_SWITCH;
         }
         if !self.unfinished.is_empty() {
             return UNFINISHED_WORK;
@@ -254,11 +283,8 @@ impl State {
             || self.pause.is_some()
             || !self.common_results.is_empty()
             || self.auto_quorum
+            || documents.iter().copied().any(needs_format_9)
         {
-            return LINEAGE;
-        }
-
-        if documents.iter().copied().any(needs_format_9) {
             return LINEAGE;
         }
         if self.clients.is_some() || !self.own_real_servers.is_empty() || need_format_8(&documents)

@@ -127,6 +127,7 @@ impl Journal {
             | EventKind::Repaired { .. }
             | EventKind::Fork { .. }
             | EventKind::AddressConflict { .. }
+            | EventKind::NotifyFailed { .. }
             | EventKind::Omitted { .. } => self.events().any(|known| **known == *event),
         };
         !is_known

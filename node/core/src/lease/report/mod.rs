@@ -12,6 +12,7 @@ mod fault_ages;
 mod new_servers;
 mod obstacles;
 mod real_servers;
+mod script_failures;
 mod service_failures;
 #[cfg(test)]
 mod tests;
@@ -21,7 +22,7 @@ use std::net::IpAddr;
 
 use leasehold_model::{
     AttachmentStatus, BootNanos, ClientView, Code, Condition, Connectivity, Down, ForeignRouter,
-    ItemResult, MemberReport, NodeId, OtherClusters, Problem, Revision, Since, Tag,
+    GroupId, ItemResult, MemberReport, NodeId, OtherClusters, Problem, Revision, Since, Tag,
 };
 
 use crate::host::tracking::Verdict;
@@ -33,6 +34,7 @@ pub use fault_ages::FaultAges;
 pub use new_servers::NewServers;
 pub use obstacles::{Machine, obstacles};
 pub use real_servers::RealServerSummary;
+pub use script_failures::ScriptFailures;
 pub use service_failures::ServiceFailures;
 
 const ARBITER_CODES: [Code; 4] =
@@ -56,6 +58,8 @@ pub enum Fact {
     Hooks(BTreeMap<String, String>),
     /// The held instances whose script for the takeover was killed, and is not retried.
     KilledScripts(Reasons),
+    /// From [`ScriptFailures`].
+    FailedScripts(BTreeMap<String, String>),
     /// The reason for each program.
     UnstartableScripts(BTreeMap<String, String>),
     /// The reason for each channel of alerts or notifications.
@@ -106,6 +110,7 @@ pub enum Fact {
     FenceMarkErased(Option<String>),
     DiskFull(Option<String>),
     KeepalivedRunning(Option<String>),
+    TakenFromKeepalived(Option<BTreeSet<GroupId>>),
     AddressLost(Option<Problem>),
     /// The cluster file is invalid, or the cluster falls short of it.
     ClusterFile(Option<Condition>),
@@ -175,11 +180,8 @@ impl ReportWriter {
                 self.handle_tracking(&verdicts, is_complete.then_some(revision))
             }
             Fact::Binding { failures, untested, own_addresses } => {
-                let untested =
-                    untested.iter().map(|name| (Some(name.as_str()), Condition::bind_untested()));
-                let all = of_instances(Code::BindFailed, &failures).chain(untested);
                 set(&mut report.own_addresses, own_addresses)
-                    .max(self.replace(&[Code::BindFailed, Code::BindUntested], all))
+                    .max(self.handle_binding(&failures, &untested))
             }
             Fact::Services { failures, checked } => {
                 let all = of_instances(Code::BalancingFailed, &failures);
@@ -190,6 +192,7 @@ impl ReportWriter {
             Fact::Hooks(failures) => self.replace_each(Code::HookFailed, &failures),
             Fact::KilledScripts(reasons) => self.replace_each(Code::NotifyKilled, &reasons),
             Fact::UnstartableScripts(all) => self.replace_subjects(Code::NotifyCannotStart, &all),
+            Fact::FailedScripts(all) => self.replace_subjects(Code::NotifyFailed, &all),
             Fact::FailingChannels(all) => self.replace_subjects(Code::ChannelFailing, &all),
             Fact::ServicesLate(instances) => self.handle_late(instances, now),
             Fact::RealServers { down, too_few } => {
@@ -208,6 +211,7 @@ impl ReportWriter {
             Fact::FenceDisplaced(why) => self.replace_of_member(Code::FenceDisplaced, why),
             Fact::FenceMarkErased(why) => self.replace_of_member(Code::FenceMarkErased, why),
             Fact::KeepalivedRunning(why) => self.replace_of_member(Code::KeepalivedRunning, why),
+            Fact::TakenFromKeepalived(groups) => set(&mut report.taken_from_keepalived, groups),
             Fact::DiskFull(why) => self.replace_of_member(Code::DiskFull, why),
             Fact::AddressLost(why) => self.replace_of_member(Code::AddressLost, why),
             Fact::FileNotApplied(found) => self.replace_found(&[Code::FileNotApplied], found),
@@ -248,6 +252,17 @@ impl ReportWriter {
         advance(&mut self.report.tracked, checked, self.awaited)
             .max(set(&mut self.report.priority_delta, deltas.collect()))
             .max(self.replace(&codes, conditions))
+    }
+
+    fn handle_binding(
+        &mut self,
+        failures: &BTreeMap<String, Problem>,
+        untested: &BTreeSet<String>,
+    ) -> Update {
+        let untested =
+            untested.iter().map(|name| (Some(name.as_str()), Condition::bind_untested()));
+        let all = of_instances(Code::BindFailed, failures).chain(untested);
+        self.replace(&[Code::BindFailed, Code::BindUntested], all)
     }
 
     fn handle_other_clusters(&mut self, others: Option<OtherClusters>) -> Update {

@@ -113,6 +113,7 @@ impl Filter {
             EventKind::Moved(Move { instances, .. })
             | EventKind::Lapsed { instances, .. }
             | EventKind::AddressConflict { instances, .. }
+            | EventKind::NotifyFailed { instances, .. }
             | EventKind::Revised { instances, .. }
             | EventKind::Asked {
                 act: OperatorAction::Move { instances, .. } | OperatorAction::Unpin { instances },

@@ -75,6 +75,9 @@ pub fn describe_event(event: &Event) -> DescribedEvent<'_> {
         EventKind::Fork { node, finding } | EventKind::AddressConflict { node, finding, .. } => {
             (Level::Error, format!("{node}: {finding}"))
         }
+        EventKind::NotifyFailed { node, finding, .. } => {
+            (Level::Warning, format!("{node}: {finding}"))
+        }
         EventKind::PauseExpired => (Level::Info, "the pause has expired".to_owned()),
         EventKind::Omitted { node, count } => {
             (Level::Warning, format!("{node}: events came too fast to record; {count} omitted"))

@@ -34,7 +34,7 @@ use leasehold_node_core::lease::member::{OpenLeases, yields};
 use leasehold_node_core::lease::report::Fact;
 use leasehold_node_lease::ReportSender;
 use leasehold_raft::clock::unix_ms;
-use leasehold_raft::state::State;
+use leasehold_raft::state::{EventKind, NOTIFY_FAILURES, State};
 use tokio::sync::{mpsc, watch};
 
 use crate::member::delivery::Delivery;
@@ -145,6 +145,8 @@ struct NotifyThread {
     may_yield: bool,
     withheld: Withheld,
     unmailed: Unmailed,
+    /// What was last reported as [`Fact::FailedScripts`].
+    failed_scripts: BTreeMap<String, String>,
     /// The health thread has sent its last event.
     health_ended: bool,
     sinks: Sinks,
@@ -164,6 +166,7 @@ impl NotifyThread {
             may_yield: false,
             withheld: Withheld::default(),
             unmailed: Unmailed::default(),
+            failed_scripts: BTreeMap::new(),
             health_ended: false,
             sinks,
         }
@@ -180,6 +183,7 @@ impl NotifyThread {
             if std::mem::replace(&mut killed, self.sinks.killed_scripts(&self.config)) != killed {
                 self.inputs.report.send(Fact::KilledScripts(killed.clone()));
             }
+            self.report_failures();
             let silent_for = self.update_silence();
             tokio::select! {
                 changed = self.inputs.state.changed() => {
@@ -224,6 +228,34 @@ impl NotifyThread {
                 () = tokio::time::sleep(silent_for.unwrap_or_default()), if silent_for.is_some() => continue,
             }
             self.update().await;
+        }
+    }
+
+    /// Turns the scripts that have failed into notices and events.
+    fn report_failures(&mut self) {
+        let failed = self.sinks.failed_scripts();
+        if failed != self.failed_scripts {
+            self.inputs.report.send(Fact::FailedScripts(failed.clone()));
+            self.failed_scripts = failed;
+        }
+        for (key, finding) in self.sinks.take_failures() {
+            let instances = match key {
+                Key::Instance(name) => vec![name],
+                Key::Group(name) => self
+                    .config
+                    .sync_groups
+                    .get(&name)
+                    .map(|group| group.members.clone())
+                    .unwrap_or_default(),
+                Key::Server(..) => Vec::new(),
+            };
+            if self.inputs.state.borrow().common_format() >= NOTIFY_FAILURES {
+                self.inputs.reporter.report(|node| EventKind::NotifyFailed {
+                    instances,
+                    node,
+                    finding,
+                });
+            }
         }
     }
 

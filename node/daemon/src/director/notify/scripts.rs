@@ -9,8 +9,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use leasehold_dataplane::checker::Subject;
+use leasehold_dataplane::fence::boot_now;
 use leasehold_model::Alerts;
 use leasehold_node_core::host::notify::State;
+use leasehold_node_core::lease::report::ScriptFailures;
 use tokio::sync::Semaphore;
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::Instant;
@@ -37,6 +39,9 @@ pub(super) struct Planned {
     setting: &'static str,
     /// The event as a FIFO line, for log messages.
     line: String,
+    state: &'static str,
+    /// An earlier attempt has failed.
+    is_repeated: bool,
     job: Job,
     /// Set if the script is [retried](Retries).
     takeover: Option<u64>,
@@ -72,6 +77,10 @@ pub(super) struct Scripts {
     masters: BTreeMap<Key, Mastership>,
     pub(super) retries: Retries<Planned>,
     pub(super) failed_starts: FailedStarts,
+    /// The failures that have no warning of their own.
+    pub(super) failures: ScriptFailures,
+    /// The failures that are no events yet.
+    pub(super) unrecorded: Vec<(Key, String)>,
 }
 
 impl Scripts {
@@ -90,6 +99,8 @@ impl Scripts {
             masters: BTreeMap::new(),
             retries: Retries::new(),
             failed_starts: FailedStarts::default(),
+            failures: ScriptFailures::default(),
+            unrecorded: Vec::new(),
         }
     }
 
@@ -108,10 +119,11 @@ impl Scripts {
                 Ok(mut job) => {
                     job.argv.extend(arguments.iter().cloned());
                     let takeover = is_retried.then(|| self.retries.begin(&notification.key));
-                    let line = notification.line.clone();
+                    let (line, state, is_repeated) =
+                        (notification.line.clone(), notification.state, false);
                     self.plan(
                         &notification.key,
-                        Planned { setting, line, job, takeover, mastership },
+                        Planned { setting, line, state, is_repeated, job, takeover, mastership },
                     );
                 }
                 Err(error) => {
@@ -204,20 +216,23 @@ impl Scripts {
         }
     }
 
-    /// Waits until a script ends or a start is due, then starts the next scripts. Stays pending
-    /// while there are no scripts.
+    /// Waits until a script ends or a start is due, then starts the next scripts. Without scripts,
+    /// stays pending until a failure is forgotten.
     pub(super) async fn poll(&mut self) {
         let may_start = self.running.len() < PARALLEL && !self.ready.is_empty();
         tokio::select! {
             Some(ended) = self.running.join_next_with_id() => self.handle_end(ended),
             () = wake::at(may_start.then_some(self.start_at)) => self.start(),
+            () = wake::at_boot(self.failures.poll_timeout()) => {
+                self.failures.handle_timeout(boot_now());
+            }
         }
     }
 
     /// Repeats the failed scripts that are due, if their lease is open.
     pub(super) fn retry(&mut self, is_open: impl Fn(&Key) -> bool) {
         while let Some((key, planned)) = self.retries.poll_due(Instant::now(), &is_open) {
-            self.plan(&key, planned);
+            self.plan(&key, Planned { is_repeated: true, ..planned });
         }
         self.start();
     }
@@ -227,6 +242,7 @@ impl Scripts {
         let Some(key) = self.running_keys.remove(&id) else { return };
         if let Ok((_, (planned, ended))) = ended {
             report(&planned, &ended);
+            self.note_result(&key, &planned, &ended);
             self.failed_starts.handle_end(&planned.job, &ended);
             if let Some(takeover) = planned.takeover {
                 let failure =
@@ -242,6 +258,18 @@ impl Scripts {
         }
         self.advance(key);
         self.start();
+    }
+
+    fn note_result(&mut self, key: &Key, planned: &Planned, ended: &Ended) {
+        let Planned { setting, line, state, is_repeated, .. } = planned;
+        let failure = (*ended != Ended::Exited(0)).then(|| format!("{setting} for {line} {ended}"));
+        self.unrecorded
+            .extend(failure.clone().filter(|_| !is_repeated).map(|why| (key.clone(), why)));
+        let has_warning = planned.takeover.is_some()
+            || matches!(ended, Ended::Unusable(_))
+            || (*ended == Ended::TimedOut && planned.mastership.is_some());
+        let script = format!("{setting} {state} {key:?}");
+        self.failures.handle_end(script, failure.filter(|_| !has_warning), boot_now());
     }
 
     /// The instances and groups that are MASTER, but whose script for that state was killed.

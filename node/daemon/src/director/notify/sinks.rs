@@ -103,6 +103,15 @@ impl Sinks {
         self.vrrp.scripts.retries.failures()
     }
 
+    pub(super) fn failed_scripts(&self) -> BTreeMap<String, String> {
+        self.vrrp.scripts.failures.list().chain(self.lvs.scripts.failures.list()).collect()
+    }
+
+    /// The scripts that have failed since the last call.
+    pub(super) fn take_failures(&mut self) -> impl Iterator<Item = (Key, String)> {
+        self.vrrp.scripts.unrecorded.drain(..).chain(self.lvs.scripts.unrecorded.drain(..))
+    }
+
     /// See [`Scripts::killed`]. A sync group's script counts for its first instance.
     pub(super) fn killed_scripts(&self, config: &Config) -> BTreeMap<String, String> {
         let named = self.vrrp.scripts.killed().filter_map(|(key, why)| {
