@@ -66,10 +66,15 @@ pub struct Inputs<D> {
 /// Runs until [`Order::Stop`], and returns the serial of the command that unbinds all addresses.
 /// Returns `None` if the Raft node or the kernel thread ended first.
 pub async fn run(
-    member: Member,
+    mut member: Member,
     host: &mut impl Host,
     mut inputs: Inputs<impl Datagrams>,
 ) -> Option<u64> {
+    // Otherwise the first state would fence keepalived's VIPs.
+    let first_report = inputs.own_report.borrow().clone();
+    if first_report.taken_from_keepalived.is_some() {
+        member.handle_report(first_report, boot_now());
+    }
     inputs.state.mark_changed();
     if inputs.won_spare.borrow().is_some() {
         inputs.won_spare.mark_changed();

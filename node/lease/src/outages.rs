@@ -74,6 +74,12 @@ impl Outages {
         self.with_watch(|_, times| times.prune(state));
     }
 
+    /// See [`Timestamps::has_heard`].
+    #[must_use]
+    pub fn has_heard(&self, daemon: Daemon) -> bool {
+        self.with_watch(|_, times| times.has_heard(daemon))
+    }
+
     /// See [`OutageWatch::running`].
     #[must_use]
     pub fn running(&self, ttl: Duration) -> Sightings {

@@ -11,10 +11,10 @@ use crate::client_check::ClientView;
 use crate::cloud::AttachmentStatus;
 use crate::condition::{Code, Condition, Conditions, Severity};
 use crate::connectivity::Connectivity;
-use crate::id::{NodeId, Revision};
+use crate::id::{GroupId, NodeId, Revision};
 use crate::overriding::RealName;
-use crate::pairs;
 use crate::report_format::EncodedReport;
+use crate::{ForeignMaster, Instance, pairs};
 
 /// What a member may do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -40,10 +40,10 @@ impl fmt::Display for Role {
 pub struct ForeignRouter {
     /// The source address and priority of the foreign master.
     pub master: Option<(IpAddr, u8)>,
-    /// The instance is set to yield, and the director has not listened long enough to know whether
+    /// The instance yields, and the director has not listened long enough to know whether
     /// there is a foreign master.
     pub listens: bool,
-    /// The instance is set to yield, and another program on this host has bound a VIP, or another
+    /// The instance yields, and another program on this host has bound a VIP, or another
     /// host may still answer for it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub in_use: bool,
@@ -131,6 +131,9 @@ pub struct MemberReport {
     pub other_clusters_checked: Option<Revision>,
     /// VRRP routers outside the cluster, per instance.
     pub foreigners: BTreeMap<String, ForeignRouter>,
+    /// From a director that has keepalived, and has yet to serve with this cluster: the groups that
+    /// it has seen the cluster hold. It leaves all others to keepalived.
+    pub taken_from_keepalived: Option<BTreeSet<GroupId>>,
     /// The first few permanent addresses of the director's machine. Using one as a VIP would cause
     /// an address conflict.
     pub own_addresses: BTreeSet<IpAddr>,
@@ -163,6 +166,14 @@ pub struct MemberReport {
 }
 
 impl MemberReport {
+    /// Whether the director yields `instance` to keepalived, although it is not set to yield.
+    #[must_use]
+    pub fn leaves_to_keepalived(&self, group: GroupId, instance: &Instance) -> bool {
+        self.taken_from_keepalived.as_ref().is_some_and(|taken| !taken.contains(&group))
+            && !instance.shared
+            && instance.adverts.foreign_master != ForeignMaster::Yield
+    }
+
     /// Whether the director has yet to find out if another cluster serves a VIP of `revision`.
     #[must_use]
     pub fn probes_other_clusters(&self, revision: Revision) -> bool {

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AttachmentStatus, ClientView, Code, Condition, ConditionCause, Conditions, Connectivity, Down,
-    ForeignRouter, ItemResult, MemberReport, NodeId, Revision, Severity, Tag,
+    ForeignRouter, GroupId, ItemResult, MemberReport, NodeId, Revision, Severity, Tag,
 };
 
 /// A reason for each instance.
@@ -34,6 +34,8 @@ pub(crate) struct EncodedReport {
     #[serde(skip_serializing_if = "Option::is_none")]
     services_checked: Option<Revision>,
     foreigners: BTreeMap<String, ForeignRouter>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    taken_from_keepalived: Option<BTreeSet<GroupId>>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     own_addresses: BTreeSet<IpAddr>,
     ipvs: Option<bool>,
@@ -85,6 +87,7 @@ impl From<MemberReport> for EncodedReport {
             tracked: report.tracked,
             services_checked: report.services_checked,
             foreigners: report.foreigners,
+            taken_from_keepalived: report.taken_from_keepalived,
             own_addresses: report.own_addresses,
             ipvs: report.ipvs,
             down: report.down,
@@ -135,6 +138,7 @@ impl From<EncodedReport> for MemberReport {
             services_checked: encoded.services_checked,
             other_clusters_checked: encoded.other_clusters_checked,
             foreigners: encoded.foreigners,
+            taken_from_keepalived: encoded.taken_from_keepalived,
             own_addresses: encoded.own_addresses,
             ipvs: encoded.ipvs,
             down: encoded.down,

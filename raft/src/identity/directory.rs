@@ -11,7 +11,9 @@
 //! alerts.json      the alerts that the cluster's log does not have yet
 //! attachments.json  the cloud addresses that were last seen on this director
 //! arbiter.json   a digest of the arbiter's setting that has passed the test
+//! connections.json  the clients to tickle, from a clean stop until the next start
 //! outages.json   when the running outages began
+//! served.json    the groups that this director has seen the cluster hold, since `close --all`
 //! store/         Raft's log, vote and snapshots
 //! lock           flock; holds the id of the process that uses the directory
 //! guard.lock     flock of the daemon's guard
@@ -173,6 +175,8 @@ impl Directory {
             SavedFile::OUTAGES.name,
             SavedFile::ALERTS.name,
             SavedFile::ARBITER.name,
+            SavedFile::SERVED.name,
+            SavedFile::CONNECTIONS.name,
             HOSTS,
             SETTINGS,
             CA,

@@ -21,8 +21,11 @@ impl SavedFile {
     pub const ALERTS: Self = Self { name: "alerts.json", is_synced: true };
     pub const ARBITER: Self = Self { name: "arbiter.json", is_synced: true };
     pub const ATTACHMENTS: Self = Self { name: "attachments.json", is_synced: true };
+    pub const SERVED: Self = Self { name: "served.json", is_synced: true };
     /// It is written during a failover, when the log needs the disk.
     pub const OUTAGES: Self = Self { name: "outages.json", is_synced: false };
+    /// A stop must not wait for it.
+    pub const CONNECTIONS: Self = Self { name: "connections.json", is_synced: false };
 
     /// The default if the file is missing or damaged.
     #[must_use]

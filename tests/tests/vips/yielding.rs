@@ -1,11 +1,12 @@
-//! With `foreign_master = "yield"`, the cluster leaves a VIP to keepalived until that stops.
+//! With `foreign_master = "yield"`, and before its first takeover, the cluster leaves a VIP to
+//! keepalived until that stops.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
-use leasehold_lab::cluster::{Cluster, Plan, SOON};
+use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::peers::keepalived::Keepalived;
-use leasehold_lab::{Host, Result, Signal, find_binary, now_ns};
+use leasehold_lab::{Host, Result, Returns, Signal, find_binary, now_ns};
 use leasehold_tests::assert_outages_below;
 
 const VIP: &str = "192.168.1.100";
@@ -146,5 +147,70 @@ fn a_pair_whose_adverts_are_invalid_is_left_alone_until_it_stops() -> Result<()>
             |found| *found == ["states", state],
         )?;
     }
+    Ok(())
+}
+
+/// A cluster that serves the VIP on ds3, and is not set to yield.
+fn serving() -> Result<Cluster> {
+    let cluster = Cluster::start(&Plan { own_pins: true, ..Plan::new(find_binary()?) })?;
+    let settings = "version = 3\nadvert_int_ms = 500\ndirector.ds3.priority = 150\n";
+    cluster.apply("toml", &(instance("VI_1", 88, &[vip()]) + settings))?;
+    cluster.settled_on("VI_1", 2)?;
+    Ok(cluster)
+}
+
+fn go_back(cluster: &mut Cluster, index: usize) -> Result<()> {
+    cluster.stop(index)?;
+    cluster.cli(index, &["close", "--all"]).map(drop)
+}
+
+/// The log still names ds3 as the holder. It has no keepalived, and a higher priority than those that run.
+#[test]
+fn a_cluster_that_starts_after_the_way_back_leaves_the_vip_to_keepalived() -> Result<()> {
+    let mut cluster = serving()?;
+    (0..3).try_for_each(|index| go_back(&mut cluster, index))?;
+    let macs = Vec::from_iter(cluster.nodes().iter().map(|node| node.port.mac));
+    let first = keepalived(&cluster.nodes()[0].host, 90, "MASTER")?;
+    let second = keepalived(&cluster.nodes()[1].host, 80, "BACKUP")?;
+    let asked = cluster.lan.observe(&cluster.client, &[vip()])?;
+    let client = cluster.lan.observe_echo(&cluster.client, &[vip()])?;
+    asked.wait_for(vip(), Some(macs[0]), SOON)?;
+
+    let begun = now_ns();
+    cluster.run(0)?;
+    for index in [1, 2] {
+        cluster.run(index)?;
+        for text in ["keepalived still serves the VIP", "1 left to another router"] {
+            let status = cluster.eventually_prints(index, &["status"], text)?;
+            assert!(!status.contains("VI_1: down for"), "{status}");
+        }
+    }
+    cluster.stop(0)?;
+    cluster.run(0)?;
+    assert_outages_below(&client.snapshot(), begun, Duration::from_millis(500));
+
+    stop(first)?;
+    asked.wait_for(vip(), Some(macs[1]), SOON)?;
+    assert_eq!(cluster.holder("VI_1"), None, "keepalived has failed over");
+
+    stop(second)?;
+    cluster.settled_on("VI_1", 2)?;
+    asked.wait_for(vip(), Some(macs[2]), SOON).map(drop)
+}
+
+#[test]
+fn a_director_that_returns_to_a_serving_cluster_fences_its_keepalived() -> Result<()> {
+    let mut cluster = serving()?;
+    let epoch = |cluster: &Cluster| cluster.instance("VI_1").map(|found| found["epoch"].clone());
+    let before = epoch(&cluster);
+    go_back(&mut cluster, 0)?;
+    let _master = keepalived(&cluster.nodes()[0].host, 200, "MASTER")?;
+    cluster.run(0)?;
+    cluster.daemon(0)?.wait_for_line("so its traffic is blocked here", SOON)?;
+    let asked = cluster.lan.observe(&cluster.client, &[vip()])?;
+    asked.wait_for(vip(), Some(cluster.nodes()[2].port.mac), SOON)?;
+    cluster.settled_on("VI_1", 2)?;
+    assert!(asked.stop()?.duplicates(vip(), Returns::AtMost(0)).is_empty());
+    assert_eq!(epoch(&cluster), before);
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Finds out whether another host has the VIPs of a free instance with `foreign_master = yield`.
+//! Finds out whether another host has the VIPs of a free instance that yields: with
+//! `foreign_master = yield`, or before the [first takeover](crate::lease::first_takeover).
 //!
 //! Missing adverts prove nothing: they may go to other peers, have another password, or end at a
 //! macvlan. So while a director gets none, it probes the VIPs on the link.
@@ -36,7 +37,21 @@ enum Finding {
     /// A router that was not heard has stopped answering. Its backup would not hear us either, so
     /// it gets the time to take over.
     SilentSince(BootNanos),
+    /// Nobody answers, but keepalived runs on this host and gets the time to become master.
+    Electing {
+        since: BootNanos,
+        had_master: bool,
+    },
     Free,
+}
+
+/// The result of a probe.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Probed {
+    Answered,
+    Silent,
+    /// Silent, but the instance is left to a keepalived that runs on this host.
+    SilentBesideKeepalived,
 }
 
 /// What one director knows about the use of one instance's VIPs.
@@ -72,30 +87,48 @@ impl ForeignUse {
     }
 
     /// Handles the result of a probe that was `begun` at that time.
-    pub fn handle_probe(&mut self, is_answered: bool, advert_interval: Duration, begun: BootNanos) {
+    pub fn handle_probe(&mut self, probed: Probed, advert_interval: Duration, begun: BootNanos) {
         if self.poll_timeout().is_none_or(|due| begun < due) {
             return;
         }
         self.next_probe = begun.after(YIELD_PROBE_INTERVAL);
         let election = advert_interval * FOREIGN_ELECTION_INTERVALS;
-        if is_answered {
-            self.finding = Finding::Answered;
-        } else if self.finding == Finding::Answered {
-            self.finding = Finding::SilentSince(begun);
-        } else if !matches!(self.finding, Finding::SilentSince(at) if begun.since(at) < election) {
-            self.finding = Finding::Free;
-        }
+        self.finding = match (probed, self.finding) {
+            (Probed::Answered, _) => Finding::Answered,
+            (_, Finding::Answered) => Finding::SilentSince(begun),
+            (Probed::SilentBesideKeepalived, Finding::Unprobed | Finding::Gone) => {
+                Finding::Electing { since: begun, had_master: self.is_in_use() }
+            }
+            (_, Finding::SilentSince(since))
+            | (Probed::SilentBesideKeepalived, Finding::Electing { since, .. })
+                if begun.since(since) < election =>
+            {
+                self.finding
+            }
+            (Probed::Silent | Probed::SilentBesideKeepalived, _) => Finding::Free,
+        };
     }
 
     #[must_use]
     pub fn is_in_use(&self) -> bool {
-        !matches!(self.finding, Finding::Irrelevant | Finding::Unprobed | Finding::Free)
+        !matches!(
+            self.finding,
+            Finding::Irrelevant
+                | Finding::Unprobed
+                | Finding::Electing { had_master: false, .. }
+                | Finding::Free
+        )
+    }
+
+    #[must_use]
+    pub fn is_free(&self) -> bool {
+        self.finding == Finding::Free
     }
 
     /// Whether this director must wait for a probe without an answer.
     #[must_use]
     pub fn awaits_silence(&self) -> bool {
-        self.poll_timeout().is_some() && self.finding != Finding::Free
+        self.poll_timeout().is_some() && !self.is_free()
     }
 }
 
@@ -123,11 +156,12 @@ mod tests {
         vips.handle_state(LeaseState::Nobody, false, at(0));
         assert!(vips.awaits_silence());
         for second in 0..=5 {
-            vips.handle_probe(second == 0, INTERVAL, at(second));
+            let probed = if second == 0 { Probed::Answered } else { Probed::Silent };
+            vips.handle_probe(probed, INTERVAL, at(second));
             assert_eq!((vips.is_in_use(), vips.awaits_silence()), (second < 5, second < 5));
         }
         vips.handle_state(LeaseState::Another, false, at(6));
-        vips.handle_probe(true, INTERVAL, at(6));
+        vips.handle_probe(Probed::Answered, INTERVAL, at(6));
         assert_eq!((vips.is_in_use(), vips.poll_timeout()), (false, None));
     }
 
@@ -137,10 +171,26 @@ mod tests {
         vips.handle_state(LeaseState::Nobody, true, at(0));
         assert_eq!(vips.poll_timeout(), None);
         vips.handle_state(LeaseState::Nobody, false, at(2));
-        vips.handle_probe(false, INTERVAL, at(1));
+        vips.handle_probe(Probed::Silent, INTERVAL, at(1));
         assert!(vips.is_in_use(), "that probe is too old");
-        vips.handle_probe(false, INTERVAL, at(2));
+        vips.handle_probe(Probed::Silent, INTERVAL, at(2));
         assert!(!vips.is_in_use());
+    }
+
+    #[test]
+    fn a_local_keepalived_gets_the_time_to_take_over_for_as_long_as_it_runs() {
+        for (had_master, exits_at, free_at) in [(true, 9, 4), (false, 9, 4), (true, 1, 1)] {
+            let mut vips = ForeignUse::default();
+            vips.handle_state(LeaseState::Nobody, had_master, at(0));
+            vips.handle_state(LeaseState::Nobody, false, at(0));
+            for second in 0..=5 {
+                let probed =
+                    if second < exits_at { Probed::SilentBesideKeepalived } else { Probed::Silent };
+                vips.handle_probe(probed, INTERVAL, at(second));
+                assert_eq!(vips.is_free(), second >= free_at);
+                assert_eq!(vips.is_in_use(), had_master && second < free_at);
+            }
+        }
     }
 
     /// Two free instances that yield. Only the second has had a holder.

@@ -3,6 +3,7 @@
 //! The [`leader`] grants leases, from each member's [`report`]. A [`member`] keeps them by
 //! [`renewals`], and opens and closes its fence.
 
+pub mod first_takeover;
 pub(crate) mod group_index;
 pub(crate) mod holdings;
 pub mod leader;

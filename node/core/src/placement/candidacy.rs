@@ -191,6 +191,10 @@ pub(super) fn conditions(director: &Director<'_>, slot: &PlacementSlot<'_>) -> V
         }
     }
     conditions.extend(why_yielding(director, slot).map(|why| Condition::new(Code::Yielding, why)));
+    if slot.foreign == Some(Foreign::Keepalived) && slot.report_of(director).is_some() {
+        let why = "keepalived still serves the VIP, so no director takes it";
+        conditions.push(Condition::new(Code::LeftToKeepalived, why));
+    }
     // A holder needs no new grant, so a lag matters only once the holder is stuck.
     if !is_holder || slot.over || matches!(director.lag, Lag::Stuck | Lag::Unreached) {
         conditions.extend(director.lag.condition());
@@ -210,7 +214,14 @@ fn why_yielding(director: &Director<'_>, slot: &PlacementSlot<'_>) -> Option<Str
         Some(Foreign::Unheard) if slot.holder.is_none() => {
             return Some("another router has the VIP".to_owned());
         }
-        Some(Foreign::Master { .. } | Foreign::Unheard) | None => {}
+        Some(Foreign::PossiblyKeepalived) => {
+            let routers = &slot.report_of(director)?.foreigners;
+            if slot.members.iter().filter_map(|(name, _)| routers.get(*name)).any(|own| own.listens)
+            {
+                return Some("still checking whether keepalived serves the VIP".to_owned());
+            }
+        }
+        Some(Foreign::Master { .. } | Foreign::Unheard | Foreign::Keepalived) | None => {}
     }
     // If `foreigners` has no entry, the director does not know the instance yet.
     let report = slot.report_of(director)?;

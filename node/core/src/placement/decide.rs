@@ -8,7 +8,7 @@ use leasehold_model::{BootNanos, GroupId, NodeId};
 use super::board::Board;
 use super::rank::Rank;
 use super::wait::Wait;
-use super::{Cause, PlacementSlot, Placer};
+use super::{Cause, Foreign, PlacementSlot, Placer};
 use crate::placement::timers::{BALANCE_AFTER, YIELD_SETTLES};
 
 /// What happens to one group, and why.
@@ -121,7 +121,8 @@ impl Round<'_> {
 
     /// A new or yielded group stays free for a while.
     fn wait_for_grant(&mut self, slot: &PlacementSlot<'_>) -> Option<Ruling> {
-        if slot.holder.is_none() && slot.cause == Cause::Created {
+        let is_new = slot.holder.is_none() && slot.cause == Cause::Created;
+        if is_new || slot.foreign == Some(Foreign::PossiblyKeepalived) {
             return self.wait_for_checks(slot, None, Cause::Created);
         }
         let at = self.placer.yielded.get(&slot.group)?.after(YIELD_SETTLES);

@@ -159,12 +159,16 @@ pub struct PlacementSlot<'a> {
 /// A router outside the cluster. The greater value is harder to preempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Foreign {
+    /// A director has yet to find out whether its keepalived serves the group.
+    PossiblyKeepalived,
     Master {
         priority: u8,
         address: IpAddr,
     },
     /// It has a VIP, but no director gets valid adverts from it. It would ignore ours too.
     Unheard,
+    /// It had the group [before the cluster](crate::lease::first_takeover), and is never preempted.
+    Keepalived,
 }
 
 /// The greatest foreign router that any director reports. Only instances with
@@ -181,6 +185,26 @@ pub fn foreign(directors: &[Director<'_>], members: &[(&str, &Instance)]) -> Opt
         master.or_else(|| all().any(|router| router.in_use).then_some(Foreign::Unheard))
     });
     routers.max()
+}
+
+/// What the directors that leave a free group to keepalived have found.
+pub(crate) fn keepalived(
+    directors: &[Director<'_>],
+    group: GroupId,
+    members: &[(&str, &Instance)],
+) -> Option<Foreign> {
+    let found = |director: &Director<'_>, (name, instance): &(&str, &Instance)| {
+        let report = director.report.filter(|own| own.leaves_to_keepalived(group, instance))?;
+        match report.foreigners.get(*name) {
+            Some(router) if router.in_use => Some(Foreign::Keepalived),
+            Some(router) => router.listens.then_some(Foreign::PossiblyKeepalived),
+            None => (!instance.excludes(director.name)).then_some(Foreign::PossiblyKeepalived),
+        }
+    };
+    directors
+        .iter()
+        .filter_map(|director| members.iter().filter_map(|member| found(director, member)).max())
+        .max()
 }
 
 impl PlacementSlot<'_> {

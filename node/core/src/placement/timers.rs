@@ -32,6 +32,9 @@ pub const YIELD_REPLY_WITHIN: Duration = Duration::from_millis(100);
 /// After this many advert intervals, a foreign backup of any priority has replaced a dead master.
 pub const FOREIGN_ELECTION_INTERVALS: u32 = 4;
 
+/// Within this many ttls, a leader ends the lease of a holder that has stopped long ago.
+pub const STALE_LEASE_TTLS: u32 = 10;
+
 /// How long a director waits for its real server checks to match those of a director that serves a
 /// shared instance. If the results differ for longer, the joining director may be right.
 pub const AGREES_WITHIN: Duration = Duration::from_secs(30);

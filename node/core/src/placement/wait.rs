@@ -7,7 +7,7 @@
 
 use leasehold_model::{BootNanos, Cause, Code, Instance, MemberReport, NodeId, Revision};
 
-use super::{Director, Lag, PlacementSlot};
+use super::{Director, Foreign, Lag, PlacementSlot};
 use crate::placement::timers::CHECKED_WITHIN;
 
 /// A pending decision: the first grant of a new group, or a move from a holder that still serves.
@@ -48,7 +48,9 @@ impl Wait {
             None => !director.drained && director.lag == Lag::None,
         };
         let mut reports = directors.iter().filter(is_concerned).filter_map(|found| found.report);
-        now >= self.until || reports.all(|report| self.has_checked(report, slot, cause))
+        now >= self.until
+            || (slot.foreign != Some(Foreign::PossiblyKeepalived)
+                && reports.all(|report| self.has_checked(report, slot, cause)))
     }
 
     /// Whether the director has finished the checks that can change a decision for `cause`. Older

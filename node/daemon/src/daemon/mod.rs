@@ -5,6 +5,7 @@ mod assemble;
 pub mod bootstrap;
 mod channels;
 pub mod first_process;
+mod first_takeover;
 mod start;
 mod stop;
 

@@ -1,6 +1,6 @@
 //! Starts the daemon. Every check that can fail the start runs before any lease is held.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use anyhow::{Context, anyhow, bail};
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::fence::{Fence, FenceError, Gate};
 use leasehold_dataplane::{Capability, Sources, links};
-use leasehold_model::{Connectivity, MemberReport, Revision, Role};
+use leasehold_model::{Connectivity, GroupId, MemberReport, Revision, Role};
 use leasehold_node_core::lease::member::Fencing;
 use leasehold_raft::identity::Directory;
 use leasehold_raft::lease::{Profile, Timing};
@@ -20,7 +20,7 @@ use nix::sys::statvfs::{FsFlags, statvfs};
 use tokio::runtime::Handle;
 
 use super::assemble::{Parts, assemble};
-use super::{bootstrap, stop};
+use super::{bootstrap, first_takeover, stop};
 use crate::director::guard::watchdog;
 use crate::director::kernel::lifetime;
 use crate::director::{guard, leftovers};
@@ -72,11 +72,7 @@ async fn start(settings: Settings) -> anyhow::Result<()> {
     require_rights(directory.settings().role)?;
     crate::support::log::name_node(&directory.settings().name);
     guard::wait_for_predecessor(&settings.data_dir).await?;
-    match directory.renew(SystemTime::now()) {
-        Ok(true) => tracing::info!("this node's certificate was renewed"),
-        Ok(false) => {}
-        Err(error) => tracing::warn!("cannot renew this node's certificate: {error}"),
-    }
+    renew_certificate(&mut directory);
     let timing = member::timing::read(&directory, settings.profile)?;
     let role = directory.settings().role;
     let dialer = Arc::new(Dialer { identity: directory.identity(), sources: Sources::default() });
@@ -94,11 +90,7 @@ async fn start(settings: Settings) -> anyhow::Result<()> {
         listen::bind_all(directory.settings(), dialer.identity.host_addresses()).await?;
     let socket = directory.listen_for_clients()?;
     // The fence loads after all other checks, and before anything that could take a lease.
-    let fencing = match (role, settings.fence) {
-        (Role::Director, FenceKind::Bpf) => Fencing::Program,
-        (Role::Director, FenceKind::AddressLifetime) => Fencing::Lifetime,
-        (Role::Witness, _) => Fencing::Nothing,
-    };
+    let fencing = fencing(role, settings.fence);
     let fence = (fencing == Fencing::Program).then(|| fence(&directory)).transpose()?;
     // Return memory to the system: loading the fence parsed the kernel's BTF, tens of megabytes.
     crate::support::sys::trim();
@@ -114,7 +106,8 @@ async fn start(settings: Settings) -> anyhow::Result<()> {
         dialer.clone(),
     )
     .await?;
-    let first_report = first_report(role).await?;
+    let taken = first_takeover::taken(&settings.data_dir, fence.as_ref().map(|(_, gate)| gate))?;
+    let first_report = first_report(role, taken.clone()).await?;
     let parts = Parts {
         first_report,
         dialer,
@@ -132,8 +125,27 @@ async fn start(settings: Settings) -> anyhow::Result<()> {
         cluster_file: settings.cluster_file,
     };
     let running = assemble(parts, &settings.operators)?;
+    if let Some(taken) = taken.filter(|_| role == Role::Director) {
+        settings.operators.spawn(first_takeover::follow(&running, settings.data_dir, taken));
+    }
     // Spawned as a task, or the main thread would wake at each change of openraft's metrics.
     tokio::spawn(stop::wait_for_signal(running)).await.context("waiting for the stop signal")?
+}
+
+fn renew_certificate(directory: &mut Directory) {
+    match directory.renew(SystemTime::now()) {
+        Ok(true) => tracing::info!("this node's certificate was renewed"),
+        Ok(false) => {}
+        Err(error) => tracing::warn!("cannot renew this node's certificate: {error}"),
+    }
+}
+
+fn fencing(role: Role, fence: FenceKind) -> Fencing {
+    match (role, fence) {
+        (Role::Director, FenceKind::Bpf) => Fencing::Program,
+        (Role::Director, FenceKind::AddressLifetime) => Fencing::Lifetime,
+        (Role::Witness, _) => Fencing::Nothing,
+    }
 }
 
 pub(super) fn require_rights(role: Role) -> anyhow::Result<()> {
@@ -163,7 +175,10 @@ fn require_writable(directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn first_report(role: Role) -> anyhow::Result<MemberReport> {
+async fn first_report(
+    role: Role,
+    taken: Option<BTreeSet<GroupId>>,
+) -> anyhow::Result<MemberReport> {
     let version = Some(env!("CARGO_PKG_VERSION").to_owned());
     Ok(match role {
         Role::Director => MemberReport {
@@ -172,6 +187,7 @@ async fn first_report(role: Role) -> anyhow::Result<MemberReport> {
             without_neighbours: links::without_neighbours(),
             ways: Some(Connectivity { looking: true, ..Connectivity::default() }),
             other_clusters_checked: Some(Revision::default()),
+            taken_from_keepalived: taken.filter(|_| first_takeover::has_keepalived()),
             version,
             ..MemberReport::default()
         },

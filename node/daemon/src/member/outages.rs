@@ -81,8 +81,12 @@ impl OutageRecorder {
         let taken = self.taken.borrow().clone();
         let attachments = self.own_report.borrow().attachments.clone();
         let has_quorum = self.raft.liveness().borrow().has_quorum;
-        let local = LocalView { open, taken, attachments, has_quorum };
+        let routers = self.own_report.borrow().foreigners.clone();
         let state = self.raft.state().borrow().clone();
+        let in_use = routers.iter().filter(|(_, router)| router.in_use);
+        let served_by_others =
+            in_use.filter_map(|(name, _)| state.groups.get(name)).copied().collect();
+        let local = LocalView { open, taken, attachments, has_quorum, served_by_others };
         let mut ended = self.outages.update(&local, &state);
         if !ended.is_empty() {
             let Self { outages, raft, dialer, reporter, .. } = self.clone();

@@ -140,7 +140,12 @@ impl Facts {
             let holder = unit.lease.and_then(|group| state.leases.get(&group)?.holder);
             let holder = holder.and_then(|node| state.members.get(&node));
             let left_to = |member: &MemberFacts| {
-                state.config.instances.get(&member.name).filter(|instance| yields(instance))?;
+                let instance = state.config.instances.get(&member.name)?;
+                if !yields(instance) {
+                    return report
+                        .leaves_to_keepalived(unit.lease?, instance)
+                        .then_some(LeftTo::ThisHost);
+                }
                 if member.vips.iter().any(|vip| claims.contains_key(vip)) {
                     return Some(LeftTo::ThisHost);
                 }

@@ -89,7 +89,9 @@ impl<'a> PlacementInput<'a> {
         let has_records = self.state.common_format() >= CLIENT_RECORDS;
         units
             .map(|(unit, group, lease)| PlacementSlot {
-                foreign: placement::foreign(&directors, &unit.members),
+                foreign: placement::keepalived(&directors, group, &unit.members)
+                    .filter(|_| self.over.contains(&group))
+                    .max(placement::foreign(&directors, &unit.members)),
                 group,
                 name: unit.name,
                 owner: self.state.shares.get(unit.name).and_then(|shares| {

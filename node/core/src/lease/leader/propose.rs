@@ -9,7 +9,7 @@ use super::in_flight::{Change, Subject};
 use super::{GRACE_TTLS, Leader, LeaderCommand, Leases, PlacementInput, Reply, Settled};
 use crate::lease::member::yields;
 use crate::observability::cluster_health::tracked_items::new_common_results;
-use crate::placement::{self, Decision, Director, PlacementSlot};
+use crate::placement::{self, Decision, Director, Foreign, PlacementSlot};
 
 /// The maximum number of changes in one entry. That is about 50 kB, which does not delay heartbeats
 /// on a slow link.
@@ -231,17 +231,20 @@ fn expired((group, epoch): (GroupId, Epoch)) -> Change {
     Change { subject: Subject::EndEpoch(group), command }
 }
 
-/// Whether the lease has expired, and some director reports that it failed to serve the group.
+/// Whether the lease has expired, and some director reports that it failed to serve the group, or
+/// leaves it to keepalived.
 ///
 /// That director backs off as long as the log names a holder, so the leader must commit a release.
 /// Instances with `foreign_master = yield` are excluded, because a release would remove their VIPs
 /// from the fence.
 fn is_orphaned(slot: &PlacementSlot<'_>, directors: &[Director<'_>]) -> bool {
     let reports = || directors.iter().filter_map(|director| director.report);
+    let has_failed = |(name, _): &(&str, _)| {
+        reports().any(|report| report.conditions.find(Some(name), Code::BindFailed).is_some())
+    };
+    let is_left = matches!(slot.foreign, Some(Foreign::PossiblyKeepalived | Foreign::Keepalived));
     slot.over
         && slot.holder.is_some()
         && slot.members.iter().all(|(_, instance)| !yields(instance))
-        && slot.members.iter().any(|(name, _)| {
-            reports().any(|report| report.conditions.find(Some(name), Code::BindFailed).is_some())
-        })
+        && (is_left || slot.members.iter().any(has_failed))
 }

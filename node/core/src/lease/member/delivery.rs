@@ -47,6 +47,10 @@ impl Delivery {
         self.report = report;
     }
 
+    pub(super) fn report(&self) -> &MemberReport {
+        &self.report
+    }
+
     /// Makes a report due at once.
     pub(super) fn request(&mut self) {
         self.is_requested = true;

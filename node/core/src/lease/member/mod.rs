@@ -10,6 +10,7 @@ mod contested;
 mod delivery;
 mod desired;
 mod handover;
+mod left_groups;
 mod pending_releases;
 mod planner;
 mod release;
@@ -33,6 +34,7 @@ use contested::Contested;
 use delivery::Delivery;
 use desired::Lingering;
 use handover::Handovers;
+use left_groups::LeftGroups;
 use pending_releases::PendingReleases;
 use planner::Planner;
 use via_leader::Protocol;
@@ -143,6 +145,7 @@ pub struct Member {
     /// The deadline and the log index with which the leases were last extended.
     extended: Option<(BootNanos, u64)>,
     contested: Contested,
+    left: LeftGroups,
     delivery: Delivery,
     /// The links, the state or the open leases have changed since they were last compared.
     needs_link_check: bool,
@@ -185,6 +188,7 @@ impl Member {
             won_spare: None,
             extended: None,
             contested: Contested::default(),
+            left: LeftGroups::default(),
             delivery: Delivery::default(),
             needs_link_check: false,
             settings,
@@ -220,6 +224,7 @@ impl Member {
 
     /// Takes the leases and addresses of `state`.
     fn act_on(&mut self, state: Arc<State>, now: BootNanos) {
+        let state = self.left.view(state, &self.settings, self.delivery.report());
         let (was_started, state) = (self.is_started(), state.view_for(self.settings.node));
         let changes_addresses = self.planner.handle_state(state.clone());
         self.causes.retain(|(group, epoch), _| state.is_held(*group, *epoch, self.settings.node));

@@ -16,7 +16,13 @@ impl Member {
 
     /// Records this node's new report, and sends it at once.
     pub fn handle_report(&mut self, report: MemberReport, now: BootNanos) {
+        let has_taken_more =
+            report.taken_from_keepalived != self.delivery.report().taken_from_keepalived;
         self.delivery.handle_report(report, now);
+        if let Some(state) = self.left.source().filter(|_| has_taken_more) {
+            self.act_on(state, now);
+            self.advance(true, now);
+        }
         self.needs_link_check = true;
         self.report_now(now);
     }

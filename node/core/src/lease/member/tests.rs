@@ -1,5 +1,6 @@
 //! Tests of the order of a member's commands.
 
+use leasehold_model::MemberReport;
 use leasehold_node_config::document::parse_toml;
 use leasehold_raft_core::lease::Profile;
 use leasehold_raft_core::state::{Claim, Command, Entry, FORMAT};
@@ -265,4 +266,32 @@ fn adopted_vips_stay_fenced_until_the_log_has_this_start() {
     assert_eq!(bench.member.fenced().len(), 2);
     bench.apply(Command::Started { node: NODE, incarnation: 2, format: FORMAT });
     assert_eq!(bench.member.fenced().len(), 1);
+}
+
+#[test]
+fn a_group_that_is_left_to_keepalived_is_fenced_once_it_is_taken_or_granted() {
+    for is_granted in [false, true] {
+        let mut bench = Bench::holding(Fencing::Program);
+        let settings = Settings { incarnation: 2, ..bench.member.settings.clone() };
+        bench.member = Member::new(settings, Fenced::new());
+        let taken_from_keepalived = Some(BTreeSet::new());
+        let report = MemberReport { taken_from_keepalived, ..MemberReport::default() };
+        bench.member.handle_report(report, bench.now);
+        assert!(!bench.configure("192.0.2.1").contains("fence"), "that lease is of an earlier run");
+        bench.apply(Command::Started { node: NODE, incarnation: 2, format: FORMAT });
+        assert!(bench.member.fenced().is_empty() && awaits_takeover(&bench.member.state, "web"));
+        let commands = if is_granted {
+            let replaces = bench.state.leases[&GROUP].epoch;
+            bench.apply(Command::Grant {
+                group: GROUP,
+                holder: NODE,
+                replaces,
+                cause: Cause::Created,
+            })
+        } else {
+            bench.member.handle_report(MemberReport::default(), bench.now);
+            bench.commands()
+        };
+        assert!(commands.starts_with("fence:1 bind:0"), "{commands}");
+    }
 }

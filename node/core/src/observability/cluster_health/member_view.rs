@@ -185,9 +185,11 @@ fn add_unserved<'a>(
             continue;
         };
         // During a migration, the router that this instance yields to serves its clients.
-        let is_yielded = instance.adverts.foreign_master == ForeignMaster::Yield
-            && listed()
-                .any(|other| other.code == Code::ForeignMaster && other.instances.contains(name));
+        let code = match instance.adverts.foreign_master {
+            ForeignMaster::Yield => Code::ForeignMaster,
+            ForeignMaster::Warn => Code::LeftToKeepalived,
+        };
+        let is_yielded = listed().any(|other| other.code == code && other.instances.contains(name));
         let condition = Condition::new(Code::InstanceUnserved, format!("nobody holds it: {why}"));
         let severity = if is_yielded { Severity::Warning } else { condition.severity };
         let since = lease.holder.is_none().then_some(lease.since_unix_ms);

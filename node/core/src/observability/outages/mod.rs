@@ -38,6 +38,8 @@ pub struct LocalView {
     pub taken: BTreeMap<GroupId, Epoch>,
     pub attachments: BTreeMap<String, AttachmentStatus>,
     pub has_quorum: bool,
+    /// The groups whose VIPs a router outside the cluster has.
+    pub served_by_others: BTreeSet<GroupId>,
 }
 
 #[derive(Debug)]
@@ -143,6 +145,10 @@ impl OutageWatch {
         for (&group, lease) in state.leases.iter() {
             let is_attached = attached.get(&group).copied();
             self.follow_log(group, lease, times, now);
+            if lease.holder.is_none() && local.served_by_others.contains(&group) {
+                let last = Sighting::new(lease.epoch, now, Precision::AtLeast);
+                self.groups.insert(group, History { last, tenure: None });
+            }
             let outage = self.follow_own_lease((group, lease), is_attached, local, times, now);
             ended.0.extend(outage.map(|outage| (group, outage)));
         }

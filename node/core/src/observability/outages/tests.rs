@@ -336,3 +336,17 @@ fn a_poll_visits_the_groups_only_around_an_outage() {
         assert_eq!([site.poll(nth), site.poll(nth)], [true, true], "{fault}");
     }
 }
+
+#[test]
+fn the_time_in_which_keepalived_has_served_after_a_stop_is_no_outage() {
+    let mut site = WatchingPair::new("");
+    site.close(0);
+    let cause = Cause::Stopped;
+    site.commit(Command::Release { group: WEB, epoch: site.epoch(), next: None, cause });
+    site.pass(50_000);
+    site.directors[0].local.served_by_others.insert(WEB);
+    site.update(0);
+    site.pass(300);
+    site.grant(1, cause);
+    site.assert_ends(1, true, "at least 300 ms");
+}

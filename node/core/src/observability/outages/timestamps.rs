@@ -33,6 +33,12 @@ impl Timestamps {
         self.heard.insert(daemon, at);
     }
 
+    /// Whether `daemon` has shown this daemon that its leases were renewed.
+    #[must_use]
+    pub fn has_heard(&self, daemon: Daemon) -> bool {
+        self.heard.contains_key(&daemon)
+    }
+
     /// A release counts only within a `ttl` of a renewal. A later one follows an expiry.
     pub fn handle_release(
         &mut self,

@@ -55,7 +55,7 @@ fn bar(condition @ Condition { code, subject, .. }: &Condition) -> Bar {
         }
         Code::InterfaceDown => ("interface_down", subject),
         Code::SharedOnLink => ("neighbours", subject),
-        Code::Yielding => ("yields", reason),
+        Code::Yielding | Code::LeftToKeepalived => ("yields", reason),
         Code::ClientNetwork => ("no_way", reason),
         Code::Lagging => ("lags", reason),
         code if code.has(Tag::Tracking) => ("fault", reason),

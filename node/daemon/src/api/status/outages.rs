@@ -25,9 +25,10 @@ impl View {
         }
         let findings = preview.and_then(|preview| preview.findings.as_ref());
         let outages = presence.instances().into_iter().filter_map(|(name, group, _, lease)| {
-            let is_unattached =
-                findings.is_some_and(|all| all.find(name, Code::CloudUnattached).is_some());
-            if presence.is_served(group, lease) && !is_unattached {
+            let has = |code| findings.is_some_and(|all| all.find(name, code).is_some());
+            if (presence.is_served(group, lease) && !has(Code::CloudUnattached))
+                || has(Code::LeftToKeepalived)
+            {
                 return None;
             }
             let shares = state.shares.get(name).into_iter().flat_map(|shares| shares.values());

@@ -127,20 +127,19 @@ struct VrrpThread {
 }
 
 /// The inputs from which the routers and their adverts were last built.
-#[derive(PartialEq)]
 struct BuiltFrom {
     config: Arc<Config>,
     groups: Arc<BTreeMap<String, GroupId>>,
-    interfaces_up: BTreeSet<String>,
-    priority_delta: BTreeMap<String, i16>,
+    report: MemberReport,
 }
 
 impl BuiltFrom {
     fn is(&self, state: &State, report: &MemberReport) -> bool {
         self.config == state.config
             && self.groups == state.groups
-            && self.interfaces_up == report.interfaces_up
-            && self.priority_delta == report.priority_delta
+            && self.report.interfaces_up == report.interfaces_up
+            && self.report.priority_delta == report.priority_delta
+            && self.report.taken_from_keepalived == report.taken_from_keepalived
     }
 }
 
@@ -224,12 +223,8 @@ impl VrrpThread {
         let report = self.reported.borrow_and_update().clone();
         let known = self.built_from.as_ref().is_some_and(|followed| followed.is(&state, &report));
         if !known || (self.retry_at.is_some() && self.is_incomplete()) {
-            let followed = BuiltFrom {
-                config: state.config.clone(),
-                groups: state.groups.clone(),
-                interfaces_up: report.interfaces_up,
-                priority_delta: report.priority_delta,
-            };
+            let followed =
+                BuiltFrom { config: state.config.clone(), groups: state.groups.clone(), report };
             self.compose(&state, &followed);
             self.built_from = Some(followed);
         }
@@ -254,20 +249,22 @@ impl VrrpThread {
             config.instances_at(&self.inputs.name).map(|(name, own)| (&**name, own)).collect();
         for (name, group, ..) in state.instances() {
             let Some(instance) = own.get(name) else { continue };
-            let delta = followed.priority_delta.get(name).copied().unwrap_or(0);
+            let delta = followed.report.priority_delta.get(name).copied().unwrap_or(0);
             let known = before.get(name).map(|known| &known.adverts);
-            let up = &followed.interfaces_up;
+            let up = &followed.report.interfaces_up;
             let director = (self.inputs.name.as_str(), delta);
             let adverts =
                 AdvertParams::new(&config.global, instance, director, &mut sources, up, known);
-            all.push(match before.remove(name) {
+            let mut router = match before.remove(name) {
                 Some(mut existing) => {
                     existing.group = group;
                     existing.set_adverts(adverts, now);
                     existing
                 }
                 None => Instance::new(name.to_owned(), group, adverts, now),
-            });
+            };
+            router.is_left = followed.report.leaves_to_keepalived(group, instance);
+            all.push(router);
         }
         // Instances that left the configuration stop being master.
         let removed: BTreeSet<String> = before.keys().cloned().collect();
@@ -280,6 +277,13 @@ impl VrrpThread {
         let heard = self.foreigners.len();
         self.foreigners.retain(|name, _| own.contains_key(&**name));
         self.is_unreported |= self.foreigners.len() != heard;
+        if !self.is_start_applied {
+            // This must reach the leader before the start makes this director eligible.
+            let listening = ForeignRouter { listens: true, ..ForeignRouter::default() };
+            let left = all.iter().filter(|instance| instance.is_left);
+            let routers = left.map(|instance| (instance.name.clone(), listening.clone()));
+            self.is_unreported |= self.inputs.report.send(Fact::ForeignRouters(routers.collect()));
+        }
         (self.routers, self.seen) = (Routers::new(all), None);
         self.listen();
     }
@@ -395,13 +399,7 @@ impl VrrpThread {
             );
         }
         instance.logged_master = lasting.map(|foreign| foreign.source);
-        // An instance that is configured to yield is reported even if it has no foreign master.
-        let foreigner =
-            (master.is_some() || instance.router.would_yield()).then(|| ForeignRouter {
-                master: master.map(|foreign| (foreign.source, foreign.priority)),
-                listens: instance.router.listens(now) || instance.foreign_use.awaits_silence(),
-                in_use: instance.foreign_use.is_in_use(),
-            });
+        let foreigner = instance.foreign_router(now);
         if self.foreigners.get(&instance.name) != foreigner.as_ref() {
             self.is_unreported = true;
             match foreigner {

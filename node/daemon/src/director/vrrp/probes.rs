@@ -12,6 +12,7 @@ use leasehold_node_core::changes::plan::LinkVips;
 use leasehold_node_core::placement::timers::YIELD_REPLY_WITHIN;
 
 use super::VrrpThread;
+use crate::director::processes_named;
 
 /// A router has all the VIPs of an instance or none, so a few of them tell.
 const VIPS_PER_INSTANCE: usize = 3;
@@ -20,6 +21,8 @@ const VIPS_PER_INSTANCE: usize = 3;
 pub(super) struct Round {
     pub(super) begun: BootNanos,
     pub(super) answered: BTreeSet<String>,
+    /// False too if no instance is left to keepalived.
+    pub(super) keepalived_runs: bool,
 }
 
 impl VrrpThread {
@@ -37,6 +40,7 @@ impl VrrpThread {
         }
         let (pace, open) = (self.inputs.pace.clone(), self.inputs.open.clone());
         let director = self.inputs.name.clone();
+        let leaves_any = self.routers.all().iter().any(|instance| instance.is_left);
         self.probes.spawn_blocking(move || {
             let is_cancelled = &|| open.has_changed().is_err();
             let pacing = Pacing { pace: &pace, purpose: Purpose::OtherClusterProbe, is_cancelled };
@@ -54,7 +58,8 @@ impl VrrpThread {
                     answered.extend(answers.keys().filter_map(|vip| names.remove(vip)));
                 }
             }
-            Round { begun, answered }
+            let keepalived_runs = leaves_any && processes_named("keepalived").next().is_some();
+            Round { begun, answered, keepalived_runs }
         });
     }
 }

@@ -9,8 +9,8 @@ use leasehold_dataplane::vrrp::wire::{
     Auth, Authenticator, LeaseState, Reason, Received, Router, Sequence,
 };
 use leasehold_dataplane::vrrp::{Transmitter, VrrpError};
-use leasehold_model::{BootNanos, Epoch, Family, GroupId};
-use leasehold_node_core::host::yielding::{ClaimedVips, ForeignBinding, ForeignUse};
+use leasehold_model::{BootNanos, Epoch, Family, ForeignRouter, GroupId};
+use leasehold_node_core::host::yielding::{ClaimedVips, ForeignBinding, ForeignUse, Probed};
 
 use super::probes::Round;
 use crate::director::adverts::AdvertParams;
@@ -31,7 +31,9 @@ pub(super) struct Instance {
     /// The state of the lease, as last passed to `router`.
     standing: Option<LeaseState>,
     claimed: Option<ForeignBinding>,
-    pub(super) foreign_use: ForeignUse,
+    foreign_use: ForeignUse,
+    /// It is [left to keepalived](leasehold_model::MemberReport::leaves_to_keepalived).
+    pub(super) is_left: bool,
 }
 
 #[derive(Default)]
@@ -157,10 +159,11 @@ impl Routers {
     /// The routers that have had an event since the last call. Brings their probes up to date.
     pub(super) fn take_dirty(&mut self, now: BootNanos) -> BTreeSet<usize> {
         for index in &self.dirty {
-            let Instance { router, foreign_use, standing, claimed, .. } = &mut self.all[*index];
+            let Instance { router, foreign_use, standing, claimed, is_left, .. } =
+                &mut self.all[*index];
             let is_known =
                 *claimed == Some(ForeignBinding::OnLink) || router.foreign_master(now).is_some();
-            match standing.filter(|_| router.would_yield()) {
+            match standing.filter(|_| router.would_yield() || *is_left) {
                 Some(lease) => foreign_use.handle_state(lease, is_known, now),
                 None => *foreign_use = ForeignUse::default(),
             }
@@ -183,9 +186,14 @@ impl Routers {
 
     pub(super) fn handle_probes(&mut self, round: &Round) {
         for index in self.probes.keys() {
-            let Instance { name, router, foreign_use, .. } = &mut self.all[*index];
+            let Instance { name, router, foreign_use, is_left, .. } = &mut self.all[*index];
             let interval = Duration::from_millis(router.settings().expected.interval_ms.into());
-            foreign_use.handle_probe(round.answered.contains(name), interval, round.begun);
+            let probed = match (round.answered.contains(name), *is_left && round.keepalived_runs) {
+                (true, _) => Probed::Answered,
+                (false, true) => Probed::SilentBesideKeepalived,
+                (false, false) => Probed::Silent,
+            };
+            foreign_use.handle_probe(probed, interval, round.begun);
             self.dirty.insert(*index);
         }
     }
@@ -226,7 +234,23 @@ impl Instance {
             standing: None,
             claimed: None,
             foreign_use: ForeignUse::default(),
+            is_left: false,
         }
+    }
+
+    /// What the leader is told. An instance that yields is reported even without a foreign master.
+    pub(super) fn foreign_router(&self, now: BootNanos) -> Option<ForeignRouter> {
+        let Self { router, foreign_use, is_left, .. } = self;
+        let master = router.foreign_master(now).map(|foreign| (foreign.source, foreign.priority));
+        let listens = match is_left {
+            true => !foreign_use.is_free(),
+            false => router.listens(now) || foreign_use.awaits_silence(),
+        };
+        (master.is_some() || router.would_yield() || *is_left).then(|| ForeignRouter {
+            master,
+            listens,
+            in_use: foreign_use.is_in_use(),
+        })
     }
 
     pub(super) fn set_adverts(&mut self, adverts: AdvertParams, now: BootNanos) {

@@ -1,6 +1,7 @@
 //! Tests of how the leader handles directors that keep renewing but can't serve.
 
 mod client_checks;
+mod keepalived;
 mod moves;
 mod pause;
 mod revocations;
