@@ -56,6 +56,9 @@ pub struct Args {
     /// Test alerts: add lasting outages, and a receiver that is slow or out of a host's reach.
     #[arg(long, conflicts_with_all = ["placement", "members", "cloud"])]
     alerts: bool,
+    /// Test the switch from keepalived, again and again among the usual faults.
+    #[arg(long, conflicts_with_all = ["placement", "members", "cloud", "alerts"])]
+    migration: bool,
     /// Repeat this act of the operator, instead of drawing from all.
     #[arg(long, requires = "members", requires_if("third-member", "arbiter"))]
     act: Option<Act>,
@@ -86,8 +89,8 @@ impl Args {
     }
 }
 
-/// The events that a run with `--members`, `--arbiter` or `--alerts` counts in its summary.
-const SHOWN: [&str; 29] = [
+/// The events that a run with `--members`, `--arbiter`, `--alerts` or `--migration` counts.
+const SHOWN: [&str; 31] = [
     "alert",
     "armed",
     "checks_failed",
@@ -113,6 +116,8 @@ const SHOWN: [&str; 29] = [
     "shut_down",
     "stopped",
     "survived",
+    "switch_given_up",
+    "switched",
     "third_member",
     "vote_lost",
     "wiped",
@@ -142,6 +147,7 @@ pub fn main(args: &Args) -> ExitCode {
         tests_members: args.members,
         tests_cloud: args.cloud,
         tests_alerts: args.alerts,
+        tests_migration: args.migration,
         act: args.act,
     };
     let begun = Instant::now();
@@ -183,7 +189,7 @@ fn report(args: &Args, outcome: &Outcome, wall: f64) {
         outcome.longest_heal as f64 / 1e9,
         outcome.hash,
     ));
-    if args.members || args.cloud || args.arbiter || args.alerts {
+    if args.members || args.cloud || args.arbiter || args.alerts || args.migration {
         let is_shown = |what: &str| SHOWN.contains(&what) || what.starts_with("cloud_");
         let tally = outcome.tally().into_iter().filter(|(what, _)| is_shown(what));
         let counts: Vec<_> = tally.map(|(what, times)| format!("{what}: {times}")).collect();
@@ -215,6 +221,7 @@ fn many(args: &Args) -> ExitCode {
         command.args(args.placement.then_some("--placement"));
         command.args(args.cloud.then_some("--cloud"));
         command.args(args.alerts.then_some("--alerts"));
+        command.args(args.migration.then_some("--migration"));
         command.args(args.arbiter.then_some("--arbiter"));
         command.args(args.trace.then_some("--trace"));
         command.args(args.witness.then_some("--witness"));

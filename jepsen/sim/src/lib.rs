@@ -8,6 +8,7 @@ mod command;
 mod daemon;
 mod disk;
 mod host;
+mod keepalived;
 mod log;
 mod nemesis;
 mod network;

@@ -49,4 +49,8 @@ pub enum Plant {
     QuorumLossUnseen,
     /// With --alerts: a receiver that takes over a second to reply counts as not reached.
     SlowReplyIsFailure,
+    /// With --migration: a keepalived that was told to stop counts as gone.
+    StopNotAwaited,
+    /// With --migration: keepalived is not started again after a switch was given up.
+    RestoreSkipped,
 }

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use crate::arbiter::Store;
 use crate::clock::Clock;
 use crate::cloud::Provider;
+use crate::keepalived::Routers;
 use crate::plant::Plant;
 use crate::receiver::Receiver;
 use crate::trace::Trace;
@@ -102,6 +103,7 @@ pub(crate) struct World {
     pub(crate) cloud: Option<Provider>,
     pub(crate) arbiter: Option<Store>,
     pub(crate) receiver: Option<Receiver>,
+    pub(crate) keepalived: Option<Routers>,
     /// For each group: the latest epoch under which a host opened its fence, and that host.
     pub(crate) opened: BTreeMap<GroupId, (Epoch, usize)>,
     /// Every group that is or was a director's share of a shared instance.
@@ -129,6 +131,7 @@ impl Shared {
             cloud: None,
             arbiter: None,
             receiver: None,
+            keepalived: None,
             opened: BTreeMap::new(),
             shares: BTreeSet::new(),
             forks: None,
@@ -147,6 +150,10 @@ impl World {
         *self.tally.entry(what).or_default() += 1;
         let now = self.now;
         self.trace.note(now, host, what, more);
+    }
+
+    pub(crate) fn routers(&mut self) -> &mut Routers {
+        self.keepalived.as_mut().expect("the run tests the migration")
     }
 
     pub(crate) fn report_violation(&mut self, what: String) {
@@ -223,6 +230,9 @@ impl World {
         kernel.deadlines.clear();
         kernel.bound.clear();
         kernel.clock.restart(self.now, BOOTED);
+        if let Some(unit) = self.keepalived.as_mut().and_then(|all| all.units.get_mut(host)) {
+            unit.power_off();
+        }
     }
 
     /// The leases that `host`'s fence has a deadline for.
@@ -243,7 +253,10 @@ impl World {
 
     /// Whether the clients of `address` get their service from `host`.
     pub(crate) fn serves(&self, host: usize, address: IpAddr) -> bool {
-        self.answers(host, address)
+        let master = self.keepalived.as_ref().and_then(|all| all.masters.get(&address));
+        let by_keepalived =
+            master == Some(&host) && !self.kernels[host].vips.contains_key(&address);
+        (by_keepalived || self.answers(host, address))
             && self.kernels[host].machine.fault != Some(MachineFault::DropsClients)
     }
 

@@ -276,3 +276,23 @@ fn a_missing_alert_and_a_flood_are_found() {
         assert!(!run.status.success() && is_found, "{}", text(&run));
     }
 }
+
+#[test]
+fn a_switch_from_keepalived_is_finished_or_undone() {
+    let run = simulate_normal(1, 3, &["--migration", "--hours=0.05"]);
+    // Each seed begins with a switch without faults.
+    let has_judged = count(&run, "switched") > 3 && count(&run, "switch_given_up") > 0;
+    assert!(run.status.success() && has_judged, "{}", text(&run));
+}
+
+#[test]
+fn an_early_takeover_and_a_missing_restore_are_found() {
+    for (plant, findings) in [
+        ("stop-not-awaited", &["beside the keepalived"][..]),
+        ("restore-skipped", &["keepalived's units", "still down"]),
+    ] {
+        let run = simulate(&["--migration", "--seed=1", "--hours=0.5", "--plant", plant]);
+        let is_found = findings.iter().any(|finding| text(&run).contains(finding));
+        assert!(!run.status.success() && is_found, "{}", text(&run));
+    }
+}

@@ -66,6 +66,9 @@ pub(super) async fn run(
         let (desired, liveness) = (desired.subscribe(), liveness.subscribe());
         tokio::spawn(super::attachments::run(parts.clone(), desired, liveness, report.clone()));
     }
+    if is_director && parts.world.lock().keepalived.is_some() {
+        tokio::spawn(super::migration::run(parts.clone(), raft.clone()));
+    }
     tokio::spawn(stop::on_signal(parts.clone(), raft.clone(), report.clone(), orderer.clone()));
     let mut state = raft.state();
     if parts.plant == Some(Plant::MovedAddressEarly) {

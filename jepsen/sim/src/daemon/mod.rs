@@ -8,6 +8,7 @@ mod client_probes;
 pub(crate) mod joining;
 pub(crate) mod keys;
 mod machine;
+mod migration;
 mod proposals;
 mod report;
 mod socket;

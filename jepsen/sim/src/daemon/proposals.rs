@@ -9,14 +9,15 @@ use leasehold_raft::leadership::Reason;
 use leasehold_raft::lease::{Profile, Timing};
 use leasehold_raft::node::Proposed;
 use leasehold_raft::state::{
-    Cause, Command, FORMAT, ForkId, Note, Outcome, Part, State, TimingSource,
+    Cause, Command, FORMAT, ForkId, MigrationChange, Note, Outcome, Part, State, TimingSource,
 };
 use serde_json::json;
 use tokio::sync::mpsc;
 
 use super::ancestry::Ancestry;
 use super::joining::{CLUSTER, FOUNDER};
-use super::{Parts, RaftNode};
+use super::{Parts, RaftNode, migration};
+use crate::keepalived::INSTANCES;
 use crate::network::{DaemonRun, Moved, address_of};
 use crate::plant::Plant;
 
@@ -58,6 +59,10 @@ pub(crate) enum OperatorRequest {
     /// Add this many entries to the log, which change nothing.
     FillLog(u64),
     Overrule(ForkId),
+    /// Take the next step towards a new rehearsal.
+    Rehearse,
+    /// `migrate switch`.
+    Switch,
 }
 
 /// Results that the cluster has acknowledged to its clients.
@@ -153,24 +158,18 @@ async fn propose(raft: &RaftNode, command: Command) -> Result<Proposed, String> 
 
 async fn handle_request(parts: Parts, raft: RaftNode, request: OperatorRequest) {
     let node = |host: usize| parts.ledger().node(host);
+    let state = raft.state().borrow().clone();
     let is_of_leader = matches!(request, OperatorRequest::Revoke(..) | OperatorRequest::Transfer);
     let result = match request {
         _ if parts.role() == Role::Witness && !is_of_leader => return,
-        OperatorRequest::RestoreAddress if !changes(&raft.state().borrow()).is_multiple_of(4) => {
+        OperatorRequest::RestoreAddress if !changes(&state).is_multiple_of(4) => {
             return;
         }
         OperatorRequest::Configure | OperatorRequest::RestoreAddress => {
             configure(&parts, &raft).await
         }
         OperatorRequest::Drain(host, drained) => match node(host) {
-            Some(node)
-                if raft
-                    .state()
-                    .borrow()
-                    .members
-                    .get(&node)
-                    .is_none_or(|member| member.drained == drained) =>
-            {
+            Some(node) if state.members.get(&node).is_none_or(|own| own.drained == drained) => {
                 return;
             }
             Some(node) => propose(&raft, Command::Drain { node, drained }).await.map(drop),
@@ -188,9 +187,8 @@ async fn handle_request(parts: Parts, raft: RaftNode, request: OperatorRequest) 
         OperatorRequest::MoveBack => move_back(&raft, parts.node, parts.host()).await,
         OperatorRequest::Revoke(group, host) => revoke(&parts, &raft, group, node(host)).await,
         OperatorRequest::Vote(host, votes) => {
-            let differs = |node: &NodeId| {
-                raft.state().borrow().members.get(node).is_some_and(|member| member.votes != votes)
-            };
+            let differs =
+                |node: &NodeId| state.members.get(node).is_some_and(|member| member.votes != votes);
             let Some(node) = node(host).filter(differs) else { return };
             vote(&parts, &raft, node, votes).await
         }
@@ -199,7 +197,7 @@ async fn handle_request(parts: Parts, raft: RaftNode, request: OperatorRequest) 
         }
         OperatorRequest::Retime(profile) => {
             let to = profile.map_or(parts.timing, Timing::profile);
-            if raft.state().borrow().timing(parts.timing) == to {
+            if state.timing(parts.timing) == to {
                 return;
             }
             let (from, to) = (Box::new(parts.timing), Box::new(to));
@@ -210,6 +208,8 @@ async fn handle_request(parts: Parts, raft: RaftNode, request: OperatorRequest) 
         OperatorRequest::Overrule(fork) => {
             propose(&raft, Command::Overrule { fork }).await.map(drop)
         }
+        OperatorRequest::Rehearse => rehearse(&parts, &raft, &state).await,
+        OperatorRequest::Switch => propose(&raft, migration::arm(&parts, &state)).await.map(drop),
         OperatorRequest::FillLog(entries) => fill_log(&raft, entries).await,
         OperatorRequest::Transfer => {
             raft.change_leader(Reason::Stalls).await.map_err(|error| error.to_string())
@@ -217,6 +217,15 @@ async fn handle_request(parts: Parts, raft: RaftNode, request: OperatorRequest) 
     };
     let event = json!({"errand": format!("{request:?}"), "refused": result.err()});
     parts.world.lock().note(parts.host(), "errand", &event);
+}
+
+async fn rehearse(parts: &Parts, raft: &RaftNode, state: &State) -> Result<(), String> {
+    let change = match &state.migration {
+        Some(_) if !state.is_rehearsing() => MigrationChange::Forget,
+        None if state.config.instances.is_empty() => MigrationChange::Begin,
+        Some(_) | None => return configure(parts, raft).await,
+    };
+    propose(raft, Command::Migration(change)).await.map(drop)
 }
 
 async fn fill_log(raft: &RaftNode, entries: u64) -> Result<(), String> {
@@ -303,6 +312,7 @@ async fn configure(parts: &Parts, raft: &RaftNode) -> Result<(), String> {
     let mut config = match parts.moved {
         _ if tests_placement => placement_document(number),
         _ if parts.world.lock().cloud.is_some() => cloud_document(number),
+        _ if parts.world.lock().keepalived.is_some() => migration_document(number, &state),
         Moved(0) => document(number),
         Moved(_) => copy_document(number, parts.ledger().copy_contests),
     }?;
@@ -421,6 +431,20 @@ fn cloud_document(number: u64) -> Result<Config, String> {
     };
     let mut instances = json!({"VI_1": instance(1, "aws"), "VI_2": instance(2, "hetzner")});
     instances["VI_1"]["director"] = json!({"host-0": {"priority": 150}});
+    let text =
+        json!({"global": {"router_id": {COUNTER: number.to_string()}}, "instance": instances});
+    serde_json::from_value(text).map_err(|error| error.to_string())
+}
+
+/// keepalived's instances during and after a migration, and otherwise none.
+fn migration_document(number: u64, state: &State) -> Result<Config, String> {
+    let all = INSTANCES.iter().zip(1..).filter(|_| state.migration.is_some());
+    let instances = serde_json::Map::from_iter(all.map(|((name, _), vrid)| {
+        let settings = json!({
+            "virtual_router_id": vrid, "interface": "eth0", "virtual_ipaddress": [vip(vrid)],
+        });
+        ((*name).to_owned(), settings)
+    }));
     let text =
         json!({"global": {"router_id": {COUNTER: number.to_string()}}, "instance": instances});
     serde_json::from_value(text).map_err(|error| error.to_string())

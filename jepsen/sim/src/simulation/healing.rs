@@ -20,7 +20,7 @@ const MEMBERS_HEAL_WITHIN: u64 = 40;
 const PERMANENT: [u8; 4] = [1, 2, 3, 4];
 const MOVING: u8 = 9;
 
-/// The addresses of the configuration with client checks.
+/// The addresses of the configuration with client checks, and of keepalived.
 const CHECKED: [u8; 2] = [1, 2];
 
 /// How long they must be served without a break. It is longer than a check needs to fail.
@@ -237,7 +237,7 @@ impl Simulation {
 
     /// The VIPs whose clients are not served by the cluster that should serve them.
     pub(super) fn down(&self) -> Vec<IpAddr> {
-        let vips = match self.settings.checks_clients() {
+        let vips = match self.settings.checks_clients() || self.settings.tests_migration {
             true => CHECKED.to_vec(),
             false => PERMANENT.into_iter().chain((!self.is_divided()).then_some(MOVING)).collect(),
         };

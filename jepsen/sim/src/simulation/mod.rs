@@ -12,6 +12,7 @@ mod healing;
 mod histories;
 mod margin;
 mod members;
+mod migration;
 mod placement;
 mod remedies;
 mod single_faults;
@@ -27,6 +28,7 @@ use leasehold_random::Random;
 use crate::arbiter::Store;
 use crate::cloud::Provider;
 use crate::host::{Environment, Host};
+use crate::keepalived::Routers;
 use crate::nemesis::Bounds;
 use crate::network::{Call, Moved, Network, Packet, framed};
 use crate::panics;
@@ -60,6 +62,7 @@ pub struct Settings {
     pub tests_members: bool,
     pub tests_cloud: bool,
     pub tests_alerts: bool,
+    pub tests_migration: bool,
     /// The only act of a run that tests members.
     pub act: Option<Act>,
 }
@@ -155,6 +158,8 @@ impl Simulation {
         world.lock().tests_placement = settings.tests_placement || settings.checks_clients();
         world.lock().cloud = settings.tests_cloud.then(|| Provider::new(stream(3)));
         world.lock().receiver = settings.tests_alerts.then(Receiver::default);
+        world.lock().keepalived =
+            settings.tests_migration.then(|| Routers::new(shape.directors, stream(5)));
         let has_arbiter = shape.has_arbiter;
         world.lock().arbiter =
             has_arbiter.then(|| Store::new(stream(4), plant == Some(Plant::TwoWinners)));
@@ -166,6 +171,7 @@ impl Simulation {
             && !settings.tests_placement
             && !settings.tests_cloud
             && !settings.tests_alerts
+            && !settings.tests_migration
             && !settings.is_dynamic
             && !shape.is_pair();
         let old_runs = match plant {
@@ -226,6 +232,9 @@ impl Simulation {
         if self.settings.tests_cloud {
             return self.test_cloud();
         }
+        if self.settings.tests_migration {
+            return self.test_migration();
+        }
         if self.settings.tests_alerts {
             return self.test_alerts();
         }
@@ -266,6 +275,7 @@ impl Simulation {
                 self.compare_states(host);
             }
         }
+        self.step_keepalived();
         self.handle_exits();
         if self.now.is_multiple_of(10 * TICK) {
             self.judge_forks()?;
