@@ -28,6 +28,9 @@ const CONNECTED: u32 = 1 << 1 | 1 << 2 | 1 << 4 | 1 << 5 | 1 << 8;
 const LISTENING: u32 = 1 << 10;
 const UNCONNECTED: u32 = 1 << 7;
 
+/// The states in which a client can wait for this host: also LAST_ACK and CLOSING.
+const AWAITED: u32 = CONNECTED | 1 << 9 | 1 << 11;
+
 /// The state of a connection whose handshake is not complete.
 const SYN_RECEIVED: u32 = 1 << 3;
 
@@ -94,7 +97,7 @@ pub fn list(addresses: &BTreeSet<IpAddr>) -> io::Result<Vec<Connection>> {
 /// If the kernel cannot list TCP sockets.
 pub fn with_clients(vips: &BTreeSet<IpAddr>, limit: usize) -> io::Result<Vec<ClientConnection>> {
     let mut all = Vec::new();
-    dump(&[(TCP, CONNECTED)], |found| {
+    dump(&[(TCP, AWAITED)], |found| {
         if all.len() < limit && vips.contains(&found.local) {
             all.extend(found.with_client());
         }
@@ -144,7 +147,7 @@ impl Lookup {
         // Without the connection, the kernel replies with the port's listener, or with an error.
         let mut state = None;
         let _ = exchange(&self.socket, &request, |message| state = message.get(1).copied());
-        state.is_some_and(|state| (CONNECTED | SYN_RECEIVED) & (1 << state) != 0)
+        state.is_some_and(|state| (AWAITED | SYN_RECEIVED) & (1 << state) != 0)
     }
 }
 

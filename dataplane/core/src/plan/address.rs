@@ -171,8 +171,8 @@ pub fn served_by_own(desired: &[Binding], actual: &[Bound]) -> BTreeSet<Zoned> {
 /// The kernel uses the first address of a subnet as the source address. If no subnet fits, it uses
 /// the first address of the interface. When a network manager flushes a host address and adds it
 /// again, that address is listed after the VIPs. Health checks and connections to peers would then
-/// use a VIP as their source, and break when the lease ends. IPv6 has no such order, and never
-/// prefers a VIP.
+/// use a VIP as their source, and break when the lease ends. IPv6 has no such order, and avoids
+/// a VIP that is deprecated.
 #[must_use]
 pub fn ahead_of_own(
     desired: &[Binding],

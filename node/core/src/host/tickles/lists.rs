@@ -64,6 +64,19 @@ impl Lists {
         self.replace(vip, owner, connections);
     }
 
+    /// Passes on the lists of those VIPs that have not found another holder.
+    pub(super) fn change_owner(&mut self, from: NodeId, to: NodeId) {
+        let passed = self
+            .lists
+            .iter()
+            .filter(|((_, owner), list)| *owner == from && list.superseded_at.is_none());
+        for vip in Vec::from_iter(passed.map(|((vip, _), _)| *vip)) {
+            if let Some(list) = self.remove(vip, from) {
+                self.extend(vip, to, list.connections);
+            }
+        }
+    }
+
     /// Removes all lists of `vip`, and returns their connections, those of the newest list first.
     pub(super) fn take_all(&mut self, vip: IpAddr) -> Vec<ClientConnection> {
         let owners = Vec::from_iter(self.totals.keys().copied());

@@ -59,6 +59,8 @@ pub struct Tickles {
     holders: BTreeMap<IpAddr, Option<NodeId>>,
     /// Those of them that this director serves.
     served: BTreeMap<IpAddr, (GroupId, Epoch)>,
+    /// Each other director's latest start.
+    incarnations: BTreeMap<NodeId, u64>,
     lists: Lists,
     rounds: Rounds,
 }
@@ -66,8 +68,8 @@ pub struct Tickles {
 impl Tickles {
     #[must_use]
     pub fn new(node: NodeId) -> Self {
-        let (holders, served, lists, rounds) = Default::default();
-        Self { node, holders, served, lists, rounds }
+        let (holders, served, incarnations, lists, rounds) = Default::default();
+        Self { node, holders, served, incarnations, lists, rounds }
     }
 
     /// Follows the log, and the leases under which this director has bound its VIPs.
@@ -77,6 +79,13 @@ impl Tickles {
         taken: &BTreeMap<GroupId, Epoch>,
         now: BootNanos,
     ) {
+        for (owner, member) in recipients(state, self.node) {
+            let known = self.incarnations.insert(owner, member.incarnation);
+            if known.is_some_and(|known| known != member.incarnation) {
+                // The owner may have lost its lists in a reboot, and may be the next holder.
+                self.lists.change_owner(owner, self.node);
+            }
+        }
         let before = std::mem::take(&mut self.served);
         self.holders.clear();
         let instances = state.instances().filter(|_| is_enabled(state));

@@ -10,6 +10,9 @@ const PAUSE_FACTOR: u32 = 200;
 /// The same after a scan that has found no connection: 0.05 % of a core.
 const IDLE_PAUSE_FACTOR: u32 = 2000;
 
+/// A host's other sockets make every scan slow. The longer pause must not hide its first clients.
+const IDLE_PAUSE_MAX: Duration = Duration::from_secs(3);
+
 /// This much unused time is saved up, so that the first clients after a quiet time need not wait.
 const SAVED_MAX: Duration = Duration::from_secs(20);
 
@@ -35,8 +38,9 @@ impl Scans {
 
     /// `counts` were read before the scan.
     pub fn handle_scan(&mut self, counts: Counts, is_empty: bool, cost: Duration, now: BootNanos) {
-        let factor = if is_empty { IDLE_PAUSE_FACTOR } else { PAUSE_FACTOR };
+        let idle_pause = is_empty.then(|| IDLE_PAUSE_MAX.min(cost * IDLE_PAUSE_FACTOR));
+        let pause = idle_pause.unwrap_or_default().max(cost * PAUSE_FACTOR);
         let from = self.not_before.max(now.before(SAVED_MAX));
-        *self = Self { not_before: from.after(cost * factor), counts };
+        *self = Self { not_before: from.after(pause), counts };
     }
 }

@@ -68,6 +68,11 @@ fn clients(numbers: Range<u32>) -> ByVip {
     by_vip(numbers.map(connection))
 }
 
+fn member(role: &str, format: u8) -> Member {
+    let member = serde_json::json!({"name": "", "address": "", "role": role, "format": format});
+    serde_json::from_value(member).unwrap()
+}
+
 #[test]
 fn a_takeover_tickles_the_latest_list_and_what_arrives_later() {
     let mut director = Director::new(OTHER);
@@ -120,6 +125,17 @@ fn a_list_outlasts_any_outage_but_only_a_minute_of_another_holder() {
 }
 
 #[test]
+fn a_holder_that_has_rebooted_gets_its_list_back() {
+    let mut director = Director::new(OTHER);
+    director.receive(0..2);
+    for (incarnation, to_send) in [(1, 0), (1, 0), (2, 2)] {
+        director.state.members.insert(OTHER, Member { incarnation, ..member("director", 11) });
+        director.grant(Some(OTHER));
+        assert_eq!(director.own_count(Version::default()), to_send);
+    }
+}
+
+#[test]
 fn only_a_changed_list_is_sent_again() {
     let mut director = Director::new(OWN);
     director.tickles.handle_scan(clients(0..2));
@@ -159,8 +175,7 @@ fn lists_go_only_to_other_directors_that_understand_them() {
     let mut state = State::default();
     let members = [("director", 11), ("director", 11), ("director", 10), ("witness", 11)];
     for ((role, format), node) in members.into_iter().zip(1..) {
-        let member = serde_json::json!({"name": "", "address": "", "role": role, "format": format});
-        state.members.insert(NodeId(node), serde_json::from_value(member).unwrap());
+        state.members.insert(NodeId(node), member(role, format));
     }
     assert_eq!(Vec::from_iter(recipients(&state, OWN).map(|(node, _)| node)), [OTHER]);
 }
@@ -181,6 +196,7 @@ fn scans_keep_to_their_share_of_a_core_and_wait_for_a_change() {
     };
     assert_eq!(scans_in_1000_s(2, false, 0), 1);
     assert_eq!(scans_in_1000_s(2, false, 1), 1000);
-    assert_eq!(scans_in_1000_s(2, true, 1), 250);
+    assert_eq!(scans_in_1000_s(1, true, 1), 500);
+    assert_eq!(scans_in_1000_s(25, true, 1), 200);
     assert_eq!(scans_in_1000_s(100, false, 1), 50);
 }

@@ -77,6 +77,7 @@ impl TicklesThread {
                     self.inputs.sender.send_changes(&self.tickles);
                 }
                 Some((owner, lists)) = self.inputs.received.recv() => {
+                    self.follow_log();
                     self.tickles.handle_received(owner, lists, boot_now());
                 }
                 Some(has_arrived) = self.inputs.sender.call_ended() => {
@@ -109,10 +110,14 @@ impl TicklesThread {
         self.tickles.handle_leases(&state, &taken, boot_now());
     }
 
-    fn handle_tick(&mut self) {
+    fn follow_log(&mut self) {
         if self.inputs.state.has_changed().unwrap_or(false) {
             self.update_leases();
         }
+    }
+
+    fn handle_tick(&mut self) {
+        self.follow_log();
         self.tickles.handle_tick(boot_now());
         if self.tickles.is_serving() {
             self.scan_if_due();
