@@ -8,6 +8,7 @@
 mod bindto;
 mod common;
 mod director;
+mod failback;
 mod global;
 mod instance;
 mod interfaces;
@@ -74,6 +75,7 @@ pub(super) fn merge(
         merge.named(files, "process", |file| &file.processes, by_settings(process_settings));
     merge.config.files = merge.named(files, "file", |file| &file.files, by_settings(file_settings));
     merge.instances(files);
+    failback::delay_for_scripts(&mut merge.config);
     merge.refuse_unheld_groups(files);
     merge.timeouts(files);
     merge.sync_daemon(files);

@@ -36,6 +36,9 @@ impl Writer<'_> {
             lvs_sync_daemon,
             lvs_timeouts,
             drain_timeout_ms,
+            tickle,
+            // keepalived's addresses are permanent anyway.
+            long_vip_lifetime: _,
         } = global;
         if let Some(id) = router_id.get(self.director) {
             let director = self.director;
@@ -72,6 +75,9 @@ impl Writer<'_> {
         }
         if cluster_name.is_some() {
             self.leave_out("cluster_name", "keepalived has no such setting");
+        }
+        if *tickle == Some(true) {
+            self.leave_out("tickle", "keepalived does not tell clients of a failover");
         }
         if drain_timeout_ms.is_some() {
             let why = "keepalived does not drain a removed real server; the kernel's settings \

@@ -193,6 +193,16 @@ fn assert_round_trip(config: &Config) {
         if has_spares || paths("preempt").any(|path| left_out.contains(&path)) {
             left_out.extend(paths("rebalance"));
         }
+        // The import gives a script for BACKUP keepalived's three adverts before a failback.
+        for ((name, instance), path) in unit.members.iter().zip(paths("preempt_delay_ms")) {
+            let of_group = nodes.iter().filter_map(|node| Some(unit.sync_group?.notify_at(node)));
+            let mut all = nodes.iter().map(|node| instance.notify_at(node)).chain(of_group);
+            if all.any(|own| own.notify_backup.or(own.notify).is_some())
+                && read.instances[*name].preempt_delay_ms > instance.preempt_delay_ms
+            {
+                left_out.insert(path);
+            }
+        }
     }
     for path in &left_out {
         expressible::forget(&mut expected, path);
