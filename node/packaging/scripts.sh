@@ -64,7 +64,8 @@ report_kept_keys() {
 }
 
 # The daemon has stopped. A fence left by a crash would keep dropping the VIPs' traffic, and
-# only the binary can remove it. If `close` fails, it prints the reason.
+# only the binary can remove it. `close` also takes the switch's mask off keepalived's unit.
+# If it fails, it prints the reason.
 remove_fence() {
     leasehold close --all || true
 }

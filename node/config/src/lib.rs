@@ -10,6 +10,7 @@ pub mod edit;
 pub mod keepalived;
 pub mod redact;
 pub mod servers;
+pub mod shell;
 pub mod text;
 pub mod words;
 

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use leasehold_node_core::changes::migration::ObjectionKind;
 
 use super::Output;
 use super::edit_args::{
@@ -96,13 +97,13 @@ pub(crate) struct Migrate {
     pub(crate) command: Option<MigrateCommand>,
 }
 
-#[derive(Clone, Copy, Debug, Subcommand)]
+#[derive(Clone, Debug, Subcommand)]
 pub(crate) enum MigrateCommand {
     /// Show who would hold each VIP. Exits with 1 unless the rehearsal passes or the switch is done.
     Status(Output),
     /// Let the directors run the checks' scripts that `migrate status` lists.
     AllowScripts,
-    /// Stop and disable keepalived on all directors, and take its VIPs over where they are.
+    /// Stop and mask keepalived, take its VIPs over where they are, and check that their ports answer.
     Switch {
         /// Do not call systemctl, but say when to stop keepalived on which director.
         #[arg(long)]
@@ -110,10 +111,14 @@ pub(crate) enum MigrateCommand {
         /// Switch although checks fail, provided that every VIP stays where it is.
         #[arg(long)]
         ignore_failing_checks: bool,
+        /// Switch despite the rehearsal's objections of this kind.
+        #[arg(long, value_name = "KIND", value_delimiter = ',')]
+        #[arg(value_parser = ObjectionKind::ALL.map(ObjectionKind::name))]
+        accept: Vec<String>,
     },
     /// Give up a switch that is waiting, or else end the rehearsal and remove its configuration.
     Cancel,
-    /// After the switch, stop warning of a keepalived that runs on a director.
+    /// After the switch, unmask keepalived, and stop warning if it runs on a director.
     Forget,
 }
 

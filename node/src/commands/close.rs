@@ -5,12 +5,12 @@
 use std::path::Path;
 
 use anyhow::bail;
-use leasehold_daemon::director::{guard, leftovers};
+use leasehold_daemon::director::{guard, leftovers, unmask_keepalived};
 use leasehold_daemon::member::saved_outages;
 use leasehold_daemon::support::out;
 use leasehold_daemon::support::paths::{JOURNALS, PINS, pin_dir, services_journal};
 use leasehold_dataplane::fence::Fence;
-use leasehold_raft::identity::Directory;
+use leasehold_raft::identity::{Directory, SavedFile};
 
 use super::need_root;
 use crate::args::Close;
@@ -21,6 +21,10 @@ pub(crate) fn close(data_dir: &Path, args: &Close) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     if args.all {
         runtime.block_on(free_all())?;
+        SavedFile::SERVED.remove(data_dir);
+        if runtime.block_on(unmask_keepalived())? {
+            out::note("keepalived's unit is no longer masked");
+        }
         return out::data("no fence is left on this machine");
     }
     // After a failed first start, an error here would follow the real cause in the journal.

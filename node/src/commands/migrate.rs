@@ -3,12 +3,14 @@
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use leasehold_daemon::member::cluster_file::ClusterFile;
 use leasehold_daemon::support::out;
 use leasehold_model::Role;
 use leasehold_node_config::keepalived;
-use leasehold_node_core::changes::migration::{Phase, RehearsedGroup, Report};
+use leasehold_node_core::changes::migration::{
+    IMPORT_MESSAGE, Phase, RehearsedGroup, Report, VERIFICATION_MAX, WAY_BACK,
+};
 use leasehold_node_core::placement::timers::{
     SWITCH_BY_HAND_WITHIN, SWITCH_WITHIN, SYSTEMCTL_WITHIN,
 };
@@ -26,20 +28,24 @@ use crate::support::progress::with_elapsed_time;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 pub(crate) fn migrate(target: &Target, args: &Migrate) -> anyhow::Result<()> {
-    match args.command {
+    match args.command.clone() {
         None => rehearse(target, &args.files),
         Some(MigrateCommand::Status(output)) => status(target, output),
         Some(MigrateCommand::AllowScripts) => allow_scripts(target),
-        Some(MigrateCommand::Switch { by_hand, ignore_failing_checks }) => {
-            let switch =
-                MigrateRequest { by_hand, ignore_failing_checks, ..request(Action::Switch) };
+        Some(MigrateCommand::Switch { by_hand, ignore_failing_checks, accept }) => {
+            let switch = MigrateRequest {
+                by_hand,
+                ignore_failing_checks,
+                accept,
+                ..request(Action::Switch)
+            };
             let report = follow(target, call(target, switch)?, by_hand)?;
             finish(target, &report)
         }
         Some(MigrateCommand::Cancel) => cancel(target),
         Some(MigrateCommand::Forget) => {
             call(target, request(Action::Forget))?;
-            out::data("a keepalived on a director is no longer reported")
+            out::data("a keepalived on a director is no longer masked or reported")
         }
     }
 }
@@ -68,7 +74,7 @@ fn rehearse(target: &Target, files: &[(String, PathBuf)]) -> anyhow::Result<()> 
         );
     }
     let config = config::merge(files, |sources| keepalived::lost_at_stop(sources, &Disk))?;
-    let message = "rehearsal of keepalived's files".to_owned();
+    let message = IMPORT_MESSAGE.to_owned();
     config::submit(
         target,
         &config,
@@ -110,7 +116,7 @@ fn status(target: &Target, output: Output) -> anyhow::Result<()> {
 /// Shows the progress of the switch, and returns its last report. The directors need no terminal.
 fn follow(target: &Target, mut report: Report, by_hand: bool) -> anyhow::Result<Report> {
     let limit = if by_hand { SWITCH_BY_HAND_WITHIN } else { SWITCH_WITHIN };
-    let until = Instant::now() + limit + SYSTEMCTL_WITHIN * 2;
+    let until = Instant::now() + limit + SYSTEMCTL_WITHIN * 2 + VERIFICATION_MAX;
     if by_hand && !report.unseen.is_empty() {
         out::note(&format!(
             "no keepalived is visible on {}; if it runs there, as in another container, stop and \
@@ -124,10 +130,13 @@ fn follow(target: &Target, mut report: Report, by_hand: bool) -> anyhow::Result<
             true => {
                 format!("now stop and disable keepalived on {}", report.waiting_for.join(" and "))
             }
+            false if report.phase == Phase::Takeover => {
+                "the directors take over, and check the result".to_owned()
+            }
             false => report.summary(),
         };
         ensure!(Instant::now() < until, "{}; see `leasehold status`", report.summary());
-        if line != shown && report.phase != Phase::Takeover {
+        if line != shown {
             out::note(&line);
         }
         shown = line;
@@ -144,8 +153,13 @@ fn finish(target: &Target, report: &Report) -> anyhow::Result<()> {
         let why = report.failure.as_deref().unwrap_or("the rehearsal was cancelled");
         bail!("the switch was given up: {why}; check that keepalived runs on all of its hosts");
     }
+    report.warnings.iter().for_each(|warning| out::note(warning));
+    if let Some(why) = &report.failure {
+        bail!("Leasehold has taken over, but {why}; repair the service; {WAY_BACK}");
+    }
     out::data(&report.summary())?;
     super::wait::wait(target, SWITCH_WITHIN, Output { json: false })
+        .map_err(|why| anyhow!("{why:#}; {WAY_BACK}"))
 }
 
 fn cancel(target: &Target) -> anyhow::Result<()> {
@@ -161,7 +175,11 @@ fn cancel(target: &Target) -> anyhow::Result<()> {
 }
 
 fn render(report: &Report) -> String {
-    let failure = section("The last switch was given up:", &report.failure);
+    let heading = match report.phase == Phase::Done || report.phase == Phase::Takeover {
+        true => "Found right after the switch:",
+        false => "The last switch was given up:",
+    };
+    let failure = section(heading, report.failure.iter().chain(&report.warnings));
     if report.phase != Phase::Rehearsal {
         return format!("{}\n{failure}", report.summary());
     }
@@ -169,7 +187,7 @@ fn render(report: &Report) -> String {
         let vips = Vec::from_iter(vips.iter().map(ToString::to_string)).join(", ");
         let [now, then] =
             [keepalived, leasehold].map(|name| name.as_deref().unwrap_or("no director"));
-        match report.scripts.is_empty() {
+        match report.has_all_results() {
             true => {
                 format!("{name} ({vips}): keepalived has it on {now}, and {then} would hold it")
             }
@@ -180,17 +198,24 @@ fn render(report: &Report) -> String {
         "The rehearsal passes. To take over, run `leasehold migrate switch`."
     } else if !report.scripts.is_empty() {
         "Make sure that these scripts change nothing, and run `leasehold migrate allow-scripts`."
-    } else if report.problems.is_empty() {
+    } else if !report.pending_checks.is_empty() {
+        "Wait for these checks, and run `leasehold migrate status`."
+    } else if report.problems.is_empty() && report.objections.is_empty() {
         "If keepalived finds the same, run `leasehold migrate switch --ignore-failing-checks`."
     } else {
         "Repair that on the host, or edit the cluster file and run `leasehold reload`."
     };
     let parts = [
         section("Rehearsal:", report.groups.iter().map(group)),
+        section("Failovers after the switch:", &report.failovers),
+        section("When keepalived stops:", &report.stop_effects),
+        section("Notify scripts, which first run at the switch:", &report.notify_scripts),
         section("Differences from keepalived:", &report.differences),
         failure,
         section("Failing checks:", &report.failing_checks),
         section("Problems:", &report.problems),
+        section("Objections:", report.objections.iter().map(ToString::to_string)),
+        section("Checks without a result:", &report.pending_checks),
         section("Scripts that have not run:", &report.scripts),
     ];
     format!("{}\n{next}", parts.concat().trim_start())

@@ -23,6 +23,7 @@ use leasehold_daemon::support::out;
 use leasehold_daemon::support::paths::pin_dir;
 use leasehold_dataplane::fence::Fence;
 use leasehold_model::{NodeId, Role};
+use leasehold_node_core::lease::first_takeover::Served;
 use leasehold_raft::Peer;
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::identity::{Directory, Identity, SavedFile, Settings, check_address, found};
@@ -243,6 +244,7 @@ fn rebuild(
     store::create_recovered(&store, (founded.node, peer), survey.last, state)?;
     // The new cluster then tells the end of the outage.
     SavedFile::ALERTS.save(&path, &SavedFile::ALERTS.read::<AlertLog>(old.path()))?;
+    SavedFile::SERVED.save(&path, &SavedFile::SERVED.read::<Served>(old.path()))?;
     // With a non-zero incarnation, a missing store counts as data loss. The update also syncs the
     // store's directory entry.
     founded.directory.update(|settings| settings.incarnation = 1)?;

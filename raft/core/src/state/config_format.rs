@@ -20,7 +20,7 @@ const NEVER_HOLDS: u8 = 9;
 
 pub(super) fn format_of_change(change: &Change) -> u8 {
     match change {
-        Change::Global(global) if global.cluster_name.is_some() => SUBJECTS,
+        Change::Global(global) if global_needs_format_11(global) => SUBJECTS,
         Change::Global(global) if global_needs_format_10(global) => ALERTS,
         Change::Global(global) if global_needs_format_9(global) => NEVER_HOLDS,
         Change::Instance(_, Some(instance)) if instance_needs_format_9(instance) => NEVER_HOLDS,
@@ -55,6 +55,10 @@ pub(super) fn needs_format_9(config: &Config) -> bool {
     global_needs_format_9(&config.global)
         || config.instances.values().any(instance_needs_format_9)
         || names.any(|name| name_needs_format_9(name))
+}
+
+pub(super) fn global_needs_format_11(global: &Global) -> bool {
+    global.cluster_name.is_some() || global.tickle.is_some() || global.long_vip_lifetime
 }
 
 pub(super) fn global_needs_format_10(Global { alerts, .. }: &Global) -> bool {
@@ -124,7 +128,7 @@ fn real_server_needs_format_8(real: &RealServer) -> bool {
 
 /// The earliest format that supports every setting in `config`.
 pub(super) fn format_of(config: &Config) -> u8 {
-    if config.global.cluster_name.is_some() {
+    if global_needs_format_11(&config.global) {
         return SUBJECTS;
     }
     if global_needs_format_10(&config.global) {

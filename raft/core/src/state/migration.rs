@@ -4,6 +4,7 @@
 //! fenced. The entry in which the last keepalived lets go creates the groups, and grants them.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::{Arc, LazyLock};
 
 use leasehold_model::{Cause, Config, Epoch, ForeignMaster, NodeId, Revision, Role};
@@ -15,6 +16,9 @@ use super::{Command, Note, Outcome, State};
 pub const NO_REHEARSAL: &str =
     "no rehearsal is running; start it with `leasehold migrate NODE=FILE NODE=FILE`";
 
+/// The first format with a [`Verification`].
+pub const VERIFIED_SWITCH: u8 = 11;
+
 const SWITCHING: &str = "the switch from keepalived is under way; see `leasehold migrate status`";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,8 +26,26 @@ pub struct Migration {
     pub phase: MigrationPhase,
     /// The command lines of the checks that may run beside keepalived.
     pub allowed_scripts: BTreeSet<String>,
-    /// Why the latest switch was given up.
+    /// Why the latest switch was given up, or why its verification failed.
     pub failure: Option<String>,
+    /// From the takeover on: the directors that have yet to verify its result.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub verifications: BTreeMap<NodeId, Verification>,
+    /// What the verification found that does not affect clients.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+/// What a director does once keepalived has exited.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Verification {
+    /// The TCP ports that answered this director before the switch, and must answer it again.
+    pub ports: BTreeSet<SocketAddr>,
+    /// It sees to it that keepalived's unit has stopped, and masks it.
+    pub masks: bool,
+    /// It is a master on which `notify_stop` may stop what `notify_master` starts. Until the
+    /// verification ends, it keeps its first leases despite the checks of its services.
+    pub restarts_service: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +75,9 @@ pub struct SwitchPlan {
     pub running: BTreeSet<NodeId>,
     /// The operator stops keepalived, and the directors only watch.
     pub by_hand: bool,
+    /// Empty while a member can't read [`VERIFIED_SWITCH`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub verifications: BTreeMap<NodeId, Verification>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,10 +117,34 @@ pub enum MigrationChange {
     },
     Restored(NodeId),
     TookOver(BTreeSet<NodeId>),
+    /// Ends the [`Verification`] of `node`.
+    Verified {
+        node: NodeId,
+        failure: Option<String>,
+        warning: Option<String>,
+    },
     /// Ends a rehearsal, and removes its configuration.
     Cancel(Note),
     /// Ends [`MigrationPhase::Done`].
     Forget,
+}
+
+impl Migration {
+    /// Whether this needs the format [`VERIFIED_SWITCH`].
+    #[must_use]
+    pub fn has_verification(&self) -> bool {
+        let is_planned = matches!(&self.phase, MigrationPhase::Switch(switch) if !switch.plan.verifications.is_empty());
+        is_planned || !self.verifications.is_empty() || !self.warnings.is_empty()
+    }
+}
+
+impl MigrationChange {
+    /// Whether this needs the format [`VERIFIED_SWITCH`].
+    #[must_use]
+    pub fn has_verification(&self) -> bool {
+        matches!(self, Self::Verified { .. })
+            || matches!(self, Self::Arm { plan, .. } if !plan.verifications.is_empty())
+    }
 }
 
 impl Switch {
@@ -139,6 +188,28 @@ impl State {
         self.node_named(director).is_some_and(|(node, _)| waiting.contains(&node))
     }
 
+    /// Whether a director has yet to verify the result of the switch.
+    #[must_use]
+    pub fn is_verifying_switch(&self) -> bool {
+        self.migration.as_ref().is_some_and(|migration| !migration.verifications.is_empty())
+    }
+
+    /// What `node` has yet to verify.
+    #[must_use]
+    pub fn verification_of(&self, node: NodeId) -> Option<&Verification> {
+        self.migration.as_ref()?.verifications.get(&node)
+    }
+
+    /// Whether `instance` still has the lease that the switch gave to a master that
+    /// [restarts its service](Verification::restarts_service).
+    pub(super) fn restarts_service_of(&self, instance: &str) -> bool {
+        let of_holder = || {
+            let lease = self.leases.get(self.groups.get(instance)?)?;
+            self.verification_of(lease.holder.filter(|_| lease.cause == Cause::Created)?)
+        };
+        self.is_verifying_switch() && of_holder().is_some_and(|own| own.restarts_service)
+    }
+
     pub(super) fn without_config(&self) -> Arc<Self> {
         // Readers notice a change of the configuration by its pointer.
         static EMPTY: LazyLock<Arc<Config>> = LazyLock::new(Arc::default);
@@ -175,11 +246,12 @@ impl State {
         let is_rehearsing = self.is_rehearsing();
         match (change, self.migration_phase().cloned()) {
             (Change::Begin, _) if is_rehearsing => {}
-            (Change::Begin, _) if !self.config.instances.is_empty() => {
-                return refuse(
-                    "this cluster has instances already, and a rehearsal covers the whole \
-                     configuration; add keepalived's instances with foreign_master = \"yield\"",
-                );
+            (Change::Begin, _) if let Some(name) = self.config.instances.keys().next() => {
+                return refuse(&format!(
+                    "a rehearsal needs a cluster without instances; if {name} is only a test, remove \
+                     it with `leasehold instance rm {name} --allow-empty`, and otherwise add \
+                     keepalived's instances with foreign_master = \"yield\""
+                ));
             }
             (Change::Begin, _) => self.migration = Some(Arc::default()),
             (Change::AllowScripts(scripts), _) if is_rehearsing => {
@@ -210,6 +282,14 @@ impl State {
             (Change::TookOver(nodes), Some(Phase::Takeover(waiting))) => {
                 self.enter(Phase::Takeover(&waiting - nodes));
             }
+            (Change::Verified { node, failure, warning }, _)
+                if self.verification_of(*node).is_some() =>
+            {
+                let migration = self.migration_mut();
+                migration.verifications.remove(node);
+                migration.failure = migration.failure.take().or_else(|| failure.clone());
+                migration.warnings.extend(warning.clone());
+            }
             (Change::Cancel(note), Some(Phase::Rehearsal | Phase::Restore(_))) => {
                 (self.migration, self.unconfirmed) = (None, None);
                 self.apply_config(self.applied, at, &Arc::default(), Some(note), None);
@@ -222,7 +302,7 @@ impl State {
             (Change::AllowScripts(_) | Change::Arm { .. } | Change::Cancel(_), _) => {
                 return refuse(if is_rehearsing { SWITCHING } else { NO_REHEARSAL });
             }
-            (Change::Progress { .. } | Change::GiveUp { .. }, _)
+            (Change::Progress { .. } | Change::GiveUp { .. } | Change::Verified { .. }, _)
             | (Change::Restored(_) | Change::TookOver(_), _) => return Outcome::Stale,
         }
         Outcome::Done
@@ -231,6 +311,9 @@ impl State {
     /// Ends a switch that a recovery has interrupted. The survivor's id changes from `old` to `new`.
     pub(super) fn recover_migration(&mut self, old: NodeId, new: NodeId) {
         use MigrationPhase::{Cancelled, Done, Rehearsal, Restore, Switch, Takeover};
+        if self.is_verifying_switch() {
+            self.migration_mut().verifications.clear();
+        }
         let restore =
             |stopped: &BTreeSet<_>| Restore(stopped.get(&old).map(|_| new).into_iter().collect());
         let phase = match self.migration_phase() {
@@ -262,7 +345,8 @@ impl State {
     }
 
     fn take_over(&mut self, at: u64, plan: &SwitchPlan) {
-        self.migration = Some(Arc::default());
+        let verifications = plan.verifications.clone();
+        self.migration = Some(Arc::new(Migration { verifications, ..Migration::default() }));
         self.enter(MigrationPhase::Takeover(self.director_ids().collect()));
         self.reconcile_groups(self.applied, at, &self.config.clone());
         let grants = self.units().filter_map(|(unit, group, _)| {

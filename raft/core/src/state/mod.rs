@@ -60,7 +60,8 @@ pub use event::{Event, EventKind, JournalRecord, Move, MoveDetails, OperatorActi
 pub use forks::{ForkId, Forks, RECOVER_COMMANDS, Verdict, VerdictKind, Winner};
 pub use format::{
     ALERTS, CHANGES, CLIENT_RECORDS, CREDENTIALS, EVENTS, FIRST, FORMAT, ITEM_RESULTS, LINEAGE,
-    OUTAGES, SPARE_VOTE, SUBJECTS, UNFINISHED_WORK, UNPROVEN_DIRECTORS, VERDICTS, VOTER_RENEWALS,
+    NOTIFY_FAILURES, OUTAGES, SPARE_VOTE, SUBJECTS, UNFINISHED_WORK, UNPROVEN_DIRECTORS, VERDICTS,
+    VOTER_RENEWALS,
 };
 pub use history::{
     BYTES_KEPT, History, MESSAGE_MAX, Note, Origin, REVISIONS_KEPT, RevisionNotFound, RevisionView,
@@ -71,6 +72,7 @@ pub use leasehold_model::Cause;
 pub use lineage::{Comparison, DIGESTS_KEPT, Lineage, Position, fnv1a_64};
 pub use migration::{
     Migration, MigrationChange, MigrationPhase, NO_REHEARSAL, Switch, SwitchPlan, SwitchStage,
+    VERIFIED_SWITCH, Verification,
 };
 pub use outage::{Outage, Precision};
 pub use pause::{Pause, PauseChange};

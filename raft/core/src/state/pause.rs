@@ -42,9 +42,12 @@ pub enum PauseChange {
 
 impl State {
     /// Whether a pause applies to the group of these instances. A role is followed regardless.
+    /// The switch from keepalived pauses a group whose service it restarts.
     #[must_use]
     pub fn is_paused(&self, instances: &[(&str, &Instance)]) -> bool {
-        self.pause.is_some() && instances.iter().all(|(_, instance)| !instance.follow_role)
+        let restarts = instances.first().is_some_and(|(name, _)| self.restarts_service_of(name));
+        (self.pause.is_some() || restarts)
+            && instances.iter().all(|(_, instance)| !instance.follow_role)
     }
 
     pub(super) fn change_pause(&mut self, at: u64, change: &PauseChange) -> Outcome {

@@ -7,10 +7,10 @@ use super::round_trip::{changes_nothing, switch};
 use super::setup::Setup;
 use super::site::KeepalivedHosts;
 
-const CLUSTER_FILE: &str = "/etc/leasehold/cluster.toml";
+pub(super) const CLUSTER_FILE: &str = "/etc/leasehold/cluster.toml";
 
 #[track_caller]
-fn assert_refused(result: Result<String>, reason: &str) {
+pub(super) fn assert_refused(result: Result<String>, reason: &str) {
     let error = result.expect_err("a refusal").to_string();
     assert!(error.contains(reason), "{error}");
 }
@@ -98,11 +98,15 @@ fn a_failed_switch_restores_keepalived_and_can_be_repeated() -> Result<()> {
         Some(status.to_string().contains("\"keepalived_running\""))
     };
     assert_eq!(is_named(), Some(false));
+    assert_refused(site.systemctl(1, "start keepalived"), "masked");
+    site.systemctl(1, "unmask keepalived")?;
     for (words, runs) in [("start keepalived", true), ("stop keepalived", false)] {
         site.systemctl(1, words)?;
         site.cluster.eventually(words, is_named, |named| *named == Some(runs))?;
     }
-    Ok(())
+    site.migrate("forget")?;
+    let unit = || site.shell(0, "systemctl is-enabled keepalived || true").unwrap_or_default();
+    site.cluster.eventually("the mask's removal", unit, |unit| unit.contains("disabled")).map(drop)
 }
 
 /// Starts a switch by hand, and waits for its first instruction.

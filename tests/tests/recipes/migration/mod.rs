@@ -1,5 +1,6 @@
 //! `leasehold migrate` on hosts that run keepalived, under a steady client.
 
+mod acting_scripts;
 mod client;
 mod faults;
 mod round_trip;

@@ -61,10 +61,7 @@ fn the_commands_of_the_manual() -> Result<()> {
     let blocks = examples("migrating.md", "sh");
     let [move_in @ .., stop, start] = &blocks[..] else { panic!("{blocks:?}") };
     let close = stop.strip_prefix("systemctl disable --now leasehold\n").expect("the stop");
-    let mut setup = Setup::read("init_fail");
-    // An operator would wait for the script's second result.
-    setup.conf = setup.conf.replace("rise 2", "");
-    let mut site = KeepalivedHosts::start(setup)?;
+    let mut site = KeepalivedHosts::start(Setup::read("init_fail"))?;
     site.shell(0, "cp /etc/keepalived/keepalived.conf ds1.conf")?;
     switch(&mut site, |site| site.shell(0, &move_in.concat()).map(drop))?;
     for director in [1, 0] {
@@ -138,7 +135,7 @@ pub(super) fn switch(
     Ok((requests, seen))
 }
 
-fn go_back(site: &mut KeepalivedHosts) -> Result<Observation> {
+pub(super) fn go_back(site: &mut KeepalivedHosts) -> Result<Observation> {
     let observer = site.observe()?;
     if site.setup.back_without_quorum {
         for member in 1..site.cluster.nodes().len() {
@@ -152,7 +149,7 @@ fn go_back(site: &mut KeepalivedHosts) -> Result<Observation> {
         if site.cluster.is_up(director) {
             site.stop_unit(director)?;
         }
-        site.cluster.cli(director, &["close", "--all"])?;
+        site.shell(director, "leasehold close --all")?;
     }
     site.start_first_keepalived()?;
     // A router forwards even without its VIP, while its neighbours remember it.

@@ -1,9 +1,12 @@
 //! What an operator should know before the switch, although it rules nothing out.
 
-use leasehold_model::{Config, Notify};
-use leasehold_raft_core::state::{FAULT_TOLERANT, State};
+use std::collections::BTreeSet;
+
+use leasehold_model::Config;
+use leasehold_raft_core::state::{FAULT_TOLERANT, State, VERIFIED_SWITCH};
 
 use super::Inspections;
+use super::scripts::{has_master_script, has_stop_script, imported};
 
 pub(super) fn differences(state: &State, inspections: &Inspections) -> Vec<String> {
     let mut lines = Vec::new();
@@ -14,21 +17,39 @@ pub(super) fn differences(state: &State, inspections: &Inspections) -> Vec<Strin
                 .to_owned(),
         );
     }
+    if state.common_format() < VERIFIED_SWITCH {
+        lines.push(
+            "a member runs an earlier version, so the switch would neither check its result nor mask \
+             keepalived; upgrade that member first"
+                .to_owned(),
+        );
+    }
     let mut with_stop_scripts = Vec::new();
     for (node, inspection) in inspections {
         let name = state.name_of(*node);
+        let held = BTreeSet::from_iter(inspection.keepalived.vips.iter().map(|(name, _)| &**name));
+        if state.config.units_at(&name).iter().any(|unit| {
+            unit.members.iter().any(|(name, _)| held.contains(name))
+                && has_master_script(unit, &name)
+        }) {
+            lines.push(format!(
+                "the switch runs notify_master again on {name}, which is master already; if the \
+                 script restarts or resynchronises the service, clients notice that"
+            ));
+        }
         if is_spare(&state.config, &name) {
             lines.push(format!(
                 "{name} has no priority, so it holds a VIP if no other director can"
             ));
-        } else if inspection.keepalived.runs && has_stop_script(&state.config, &name) {
+        } else if inspection.keepalived.runs && has_stop_script(imported(state), &name) {
             with_stop_scripts.push(name);
         }
     }
     if !with_stop_scripts.is_empty() {
         lines.push(format!(
             "keepalived runs notify_stop, or notify with STOP, when it stops on {}. A service that \
-             this stops is down until Leasehold runs notify_master, about a second later",
+             this stops is down until Leasehold runs notify_master, about a second later; on a \
+             backup it stays down, unless notify_backup starts it",
             with_stop_scripts.join(" and ")
         ));
     }
@@ -39,11 +60,4 @@ pub(super) fn differences(state: &State, inspections: &Inspections) -> Vec<Strin
 pub(super) fn is_spare(config: &Config, director: &str) -> bool {
     let mut instances = config.instances.values();
     instances.all(|instance| instance.priority_of(director) == 0 && !instance.excludes(director))
-}
-
-fn has_stop_script(config: &Config, director: &str) -> bool {
-    let of_groups = config.sync_groups.values().map(|group| group.notify_at(director));
-    let of_instances = config.instances_at(director).map(|(_, own)| own.notify_at(director));
-    let runs_at_stop = |own: Notify| own.notify_stop.is_some() || own.notify.is_some();
-    of_groups.chain(of_instances).any(runs_at_stop)
 }

@@ -3,14 +3,25 @@
 
 mod checks;
 mod differences;
+mod failovers;
+mod objection;
 mod rehearsal;
 mod report;
+mod scripts;
+mod stopping;
 mod switch;
 #[cfg(test)]
 mod tests;
+mod verification;
 
 pub use checks::{CheckedConfig, unallowed_scripts};
+pub use objection::{Objection, ObjectionKind};
 pub use rehearsal::{Inspection, Inspections, judge};
 pub(crate) use report::add_unserved;
-pub use report::{Phase, RehearsedGroup, Report, condition};
+pub use report::{Phase, RehearsedGroup, Report, WAY_BACK, condition};
+pub use scripts::{IMPORT_MESSAGE, ScriptEffects, command_lines};
+pub use stopping::{KeepalivedUnit, Process, started_by_keepalived};
 pub use switch::{Keepalived, Step, is_disabling, next_step};
+pub use verification::{
+    Masking, Observation, VERIFICATION_MAX, Verifier, keeps_mask, ports_to_try,
+};

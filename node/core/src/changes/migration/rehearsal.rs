@@ -1,9 +1,10 @@
-//! Judges a rehearsal. It passes if every VIP would stay where keepalived has it, and no check fails.
+//! Judges a rehearsal. It passes if every VIP would stay where keepalived has it, no check fails,
+//! and there is no objection.
 //!
 //! The evidence is what the hosts have bound, and what answers on the link. Adverts are not read.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use leasehold_model::{Code, Condition, MemberReport, NodeId, Severity, Tag, Unit};
 use leasehold_raft_core::state::{State, SwitchPlan};
@@ -11,9 +12,14 @@ use serde::{Deserialize, Serialize};
 
 use super::checks::naming_keepalived;
 use super::differences::{differences, is_spare};
+use super::failovers::add_failovers;
 use super::report::names;
-use super::{Keepalived, RehearsedGroup, Report};
+use super::scripts::add_notify_scripts;
+use super::stopping::add_stop_effects;
+use super::verification::plan_verifications;
+use super::{Keepalived, KeepalivedUnit, RehearsedGroup, Report, ScriptEffects};
 use crate::changes::plan::{ClusterView, holders};
+use crate::host::tracking::Facts;
 use crate::lease::leader::{PlacementInput, Reports};
 use crate::observability::cluster_health::{Collector, ListedCondition};
 use crate::placement::{Comparison, Director, PlacementSlot};
@@ -35,9 +41,22 @@ pub struct Inspection {
     pub failed_real_servers: Vec<String>,
     /// The virtual servers that this kernel could not serve, each with the reason.
     pub failed_services: BTreeMap<String, String>,
+    pub unit: KeepalivedUnit,
+    /// The results of the checks. `None` from an earlier version.
+    pub tracked: Option<Facts>,
+    /// By command line.
+    pub scripts: BTreeMap<String, ScriptEffects>,
+    /// The daemon has a mount namespace of its own, as in the unit's sandbox.
+    pub has_own_mounts: bool,
+    /// The [ports](super::ports_to_try) that answer. They are tried only right before a switch.
+    pub open_ports: BTreeSet<SocketAddr>,
 }
 
 impl Inspection {
+    pub(super) fn effects_of(&self, line: &str) -> ScriptEffects {
+        self.scripts.get(line).copied().unwrap_or_else(|| ScriptEffects::of(line))
+    }
+
     /// Whether the host has a keepalived that the director can't stop.
     #[must_use]
     pub fn needs_operator(&self) -> bool {
@@ -76,9 +95,21 @@ pub fn judge(
             Err(why) => problems.push(format!("{}: {why}", unit.name)),
         }
     }
-    add_placement(&mut report, &state.after_switch(&plan), inspections);
+    for (node, own) in inspections {
+        let rising = own.tracked.iter().flat_map(|facts| &facts.rising_scripts);
+        report.pending_checks.extend(rising.map(|script| {
+            format!("script {script} on {} has yet to pass `rise` times", state.name_of(*node))
+        }));
+    }
+    // The verifications are added afterwards, because they may suspend the checks.
+    let after = state.after_switch(&plan);
+    plan.verifications = plan_verifications(state, &plan, inspections);
+    add_placement(&mut report, &after, inspections);
+    add_stop_effects(&mut report, state, inspections);
+    add_notify_scripts(&mut report, state, inspections);
+    add_failovers(&mut report, &after, &plan, inspections);
     add_hosts(&mut report, state, inspections);
-    report.passes = report.refusal(false).is_none();
+    report.passes = report.refusal(false, &[]).is_none();
     (report, plan)
 }
 
@@ -130,7 +161,7 @@ fn add_placement(report: &mut Report, after: &State, inspections: &Inspections) 
         (inspections.keys().next().copied().unwrap_or(NodeId(0)), &BTreeMap::new());
     let holders = holders(&ClusterView { directors: &directors, slots: &slots, leader, held });
     // Without its scripts, placement would be a guess.
-    let is_known = report.scripts.is_empty();
+    let is_known = report.has_all_results();
     if is_known {
         add_conditions(report, &directors, &slots);
     }

@@ -7,10 +7,13 @@ use leasehold_model::{Code, Condition, NodeId, Role, Severity};
 use leasehold_raft_core::state::{MigrationPhase, State};
 use serde::{Deserialize, Serialize};
 
-use super::{is_disabling, unallowed_scripts};
+use super::{Objection, is_disabling, unallowed_scripts};
 use crate::lease::report::OWN_ADDRESSES_MAX;
 use crate::observability::cluster_health::Collector;
 use crate::placement::Director;
+
+pub const WAY_BACK: &str = "to go back, run `systemctl disable --now leasehold` and `leasehold close \
+    --all` on every director, and only then `systemctl enable --now keepalived`";
 
 /// The output of `leasehold migrate status --json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,8 +24,10 @@ pub struct Report {
     pub waiting_for: Vec<String>,
     /// The backups for which the switch does not wait, because they see no keepalived.
     pub unseen: Vec<String>,
-    /// Why the latest switch was given up.
+    /// Why the latest switch was given up. In the phase `done`: why its result is wrong.
     pub failure: Option<String>,
+    /// What else went wrong in the switch.
+    pub warnings: Vec<String>,
     /// The command lines of the checks that are not allowed yet.
     pub scripts: BTreeSet<String>,
     /// This and the following fields are set only when a rehearsal is [judged](super::judge).
@@ -32,7 +37,16 @@ pub struct Report {
     pub problems: Vec<String>,
     /// What rules it out unless the operator knows that keepalived finds the same.
     pub failing_checks: Vec<String>,
+    /// The checks whose result is still open.
+    pub pending_checks: Vec<String>,
+    /// What rules it out unless the operator accepts its kind.
+    pub objections: Vec<Objection>,
     pub differences: Vec<String>,
+    /// What happens as keepalived stops.
+    pub stop_effects: Vec<String>,
+    pub notify_scripts: Vec<String>,
+    /// Where each group goes if a check fails on its holder.
+    pub failovers: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,15 +91,25 @@ impl Report {
             }
             MigrationPhase::Restore(waiting) => (Phase::Restore, names(state, waiting)),
             MigrationPhase::Takeover(waiting) => (Phase::Takeover, names(state, waiting)),
+            MigrationPhase::Done if state.is_verifying_switch() => {
+                (Phase::Takeover, names(state, &migration.verifications.keys().copied().collect()))
+            }
             MigrationPhase::Done => (Phase::Done, Vec::new()),
         };
         let (failure, scripts) = (migration.failure.clone(), unallowed_scripts(state));
-        Self { phase, waiting_for, unseen, failure, scripts, ..Self::default() }
+        let warnings = migration.warnings.clone();
+        Self { phase, waiting_for, unseen, failure, warnings, scripts, ..Self::default() }
     }
 
-    /// The first reason against the switch.
+    /// Whether every check has a result, so that placement is known.
     #[must_use]
-    pub fn refusal(&self, ignores_failing_checks: bool) -> Option<String> {
+    pub fn has_all_results(&self) -> bool {
+        self.scripts.is_empty() && self.pending_checks.is_empty()
+    }
+
+    /// The first reason against the switch. `accepted` has kinds of objections.
+    #[must_use]
+    pub fn refusal(&self, ignores_failing_checks: bool, accepted: &[String]) -> Option<String> {
         if !self.scripts.is_empty() {
             return Some("the checks' scripts have not run; read them, and run `leasehold migrate allow-scripts`".to_owned());
         }
@@ -93,7 +117,14 @@ impl Report {
         let failing = failing.map(|why| {
             format!("{why}; if keepalived finds the same, switch with --ignore-failing-checks")
         });
-        self.problems.first().cloned().or(failing)
+        let pending = self.pending_checks.first().map(|why| format!("{why}; wait for that"));
+        let objection = self.objections.iter().find(|own| !accepted.contains(&own.kind));
+        self.problems
+            .first()
+            .cloned()
+            .or(pending)
+            .or(objection.map(ToString::to_string))
+            .or(failing)
     }
 
     /// The phase, on one line.

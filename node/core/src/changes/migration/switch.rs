@@ -62,6 +62,14 @@ pub fn next_step(
         {
             Step::Propose(MigrationChange::TookOver([node].into()))
         }
+        // A master whose keepalived fell into FAULT has let go before it was told to stop.
+        Some(MigrationPhase::Takeover(waiting))
+            if waiting.contains(&node)
+                && keepalived.runs
+                && state.verification_of(node).is_some_and(|own| own.masks) =>
+        {
+            Step::Stop
+        }
         Some(_) | None => Step::Wait,
     }
 }

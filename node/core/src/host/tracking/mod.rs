@@ -33,6 +33,7 @@ use leasehold_model::{
     Code, Condition, ConditionCause, Config, Instance, MemberReport, OWNER, Revision, Severity,
     Tracking, Weight,
 };
+use serde::{Deserialize, Serialize};
 
 pub use debounce::{Quorum, Streak};
 pub use links::Links;
@@ -41,12 +42,15 @@ pub use parse::{ProcessName, content_warning, number};
 pub use steady::{Steadiness, WatchedResults};
 
 /// The current state of everything that this director tracks.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub struct Facts {
     /// The interfaces that exist, are up and have carrier.
     pub interfaces_up: BTreeSet<String>,
     /// By script name. A script without an entry has no result yet.
     pub scripts: BTreeMap<String, ItemState>,
+    /// The scripts with `init_fail` that have not failed, but have yet to pass `rise` times.
+    pub rising_scripts: BTreeSet<String>,
     /// By endpoint name.
     pub endpoints: BTreeMap<String, ItemState>,
     /// The endpoints whose failure says nothing about a role, such as a dead HTTP server.
@@ -83,7 +87,7 @@ impl Facts {
     }
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ItemState {
     #[default]
     Unknown,
@@ -258,7 +262,7 @@ pub fn tracked_items(config: &Config, director: &str) -> Tracking {
 /// Combines an instance's tracking with its sync group's tracking. If both track an item, the
 /// group's weight wins. The exception is an instance weight of 0, which is kept so that a failure
 /// remains a fault.
-fn combined(config: &Config, own: &Tracking, group: Option<&Tracking>) -> Tracking {
+pub(crate) fn combined(config: &Config, own: &Tracking, group: Option<&Tracking>) -> Tracking {
     type Tracked = BTreeMap<String, Weight>;
     let Some(group) = group else { return own.clone() };
     let of = |own: &Tracked, group: &Tracked, definition: &dyn Fn(&str) -> Weight, default: i16| {

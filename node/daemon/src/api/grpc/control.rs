@@ -143,7 +143,7 @@ impl Control for ControlService {
         request: Request<InspectHostRequest>,
     ) -> Reply<InspectHostResponse> {
         self.config.allow_preflight(&request)?;
-        self.config.serve_inspection(request.get_ref().applied).await
+        self.config.serve_inspection(request.into_inner()).await
     }
 
     async fn history(&self, request: Request<HistoryRequest>) -> Reply<HistoryResponse> {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Output, Stdio};
 
 use anyhow::{Context, ensure};
 use leasehold_dataplane::address::Addresses;
@@ -70,18 +70,24 @@ fn has_services(config: &Config) -> anyhow::Result<bool> {
 
 /// Runs `systemctl VERB keepalived`.
 pub(super) async fn systemctl(verb: &str) -> anyhow::Result<()> {
+    let output = output_of(verb).await?;
+    let (errors, status) = (String::from_utf8_lossy(&output.stderr), output.status.to_string());
+    let why = errors.lines().last().unwrap_or(&status);
+    ensure!(output.status.success(), "`systemctl {verb} {NAME}` failed: {why:.200}");
+    Ok(())
+}
+
+/// What `systemctl VERB keepalived` prints, whatever its exit status is.
+pub(super) async fn ask_systemctl(verb: &str) -> anyhow::Result<String> {
+    Ok(String::from_utf8_lossy(&output_of(verb).await?.stdout).into_owned())
+}
+
+async fn output_of(verb: &str) -> anyhow::Result<Output> {
     let shown = format!("`systemctl {verb} {NAME}`");
     let mut command = Command::new("systemctl");
     command.args(verb.split(' ')).arg(NAME).env_remove("NOTIFY_SOCKET");
     let output = command.stdin(Stdio::null()).kill_on_drop(true).output();
     let output = timeout(SYSTEMCTL_WITHIN, output).await.ok();
     let output = output.with_context(|| format!("{shown} did not end in time"))?;
-    let output = output.with_context(|| format!("{shown} can't be run"))?;
-    let (errors, status) = (String::from_utf8_lossy(&output.stderr), output.status.to_string());
-    ensure!(
-        output.status.success(),
-        "{shown} failed: {:.200}",
-        errors.lines().last().unwrap_or(&status)
-    );
-    Ok(())
+    output.with_context(|| format!("{shown} can't be run"))
 }

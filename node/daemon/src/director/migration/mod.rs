@@ -1,8 +1,12 @@
-//! The migration thread: takes this director's [steps](next_step) in the switch from keepalived, and
-//! afterwards reports a keepalived that runs again.
+//! The migration thread: takes this director's [steps](next_step) in the switch from keepalived, verifies
+//! its result, and afterwards reports a keepalived that runs again.
 
 mod inspect;
 mod keepalived;
+mod mask;
+mod script_files;
+mod unit;
+mod verify;
 
 use std::mem::discriminant;
 use std::sync::Arc;
@@ -12,7 +16,7 @@ use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::macvlan::Macvlans;
 use leasehold_dataplane::plan::Macvlan;
 use leasehold_model::NodeId;
-use leasehold_node_core::changes::migration::{Step, is_disabling, next_step};
+use leasehold_node_core::changes::migration::{Step, is_disabling, keeps_mask, next_step};
 use leasehold_node_core::lease::report::Fact;
 use leasehold_node_core::placement::timers::SCAN_INTERVAL;
 use leasehold_node_lease::ReportSender;
@@ -25,6 +29,7 @@ use super::holding::Holding;
 use crate::support::paced::Paced;
 pub(crate) use inspect::inspect;
 use keepalived::systemctl;
+pub use mask::unmask_keepalived;
 
 /// How often the host is read during the switch. This adds to the outage.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -56,9 +61,22 @@ pub(crate) async fn run(inputs: Inputs) {
     while !states.borrow_and_update().has_start(node, thread.inputs.incarnation) {
         let Ok(()) = states.changed().await else { return };
     }
+    // A cluster without a migration leaves the mask alone, which may be another cluster's.
+    let mut may_have_mask = false;
     loop {
         let state = states.borrow_and_update().clone();
         let is_done = state.migration_phase() == Some(&MigrationPhase::Done);
+        may_have_mask |= is_done;
+        if is_done && state.is_verifying_switch() {
+            thread.verify().await;
+            continue;
+        }
+        if !keeps_mask(&state)
+            && std::mem::take(&mut may_have_mask)
+            && let Err(error) = unmask_keepalived().await
+        {
+            tracing::warn!("{error:#}");
+        }
         let why = (is_done && keepalived::runs())
             .then(|| "keepalived runs again, and may remove VIPs or run its scripts".to_owned());
         thread.inputs.report.send(Fact::KeepalivedRunning(why));
@@ -94,7 +112,9 @@ impl MigrationThread {
         };
         let (node, began, addresses) =
             (self.inputs.raft.node(), Instant::now(), Addresses::open()?);
-        let (macvlans, mut has_begun_stop) = (Macvlans::new(addresses.handle().clone()), false);
+        let macvlans = Macvlans::new(addresses.handle().clone());
+        let may_give_up = switch(first).is_some();
+        let mut has_begun_stop = !may_give_up && self.stop.is_some();
         loop {
             let Inputs { name, holding, state, .. } = &self.inputs;
             let state = state.borrow().clone();
@@ -121,7 +141,8 @@ impl MigrationThread {
                     (self.stop, has_begun_stop) = (Some(tokio::spawn(systemctl("stop"))), true);
                 }
                 Step::Stop => {
-                    if let Some(stop) = self.stop.take_if(|stop| stop.is_finished()) {
+                    if let Some(stop) = self.stop.take_if(|stop| may_give_up && stop.is_finished())
+                    {
                         stop.await??;
                     }
                 }

@@ -195,7 +195,7 @@ impl Tracker {
         self.groups = groups;
         let followed = tracked_items(config, &self.name);
         self.scripts.reconcile(config, &self.name, &followed, sender);
-        self.facts.scripts = self.scripts.conditions();
+        self.scripts.write_to(&mut self.facts);
         self.endpoints.reconcile(config, &self.name, &followed, sender);
         self.endpoints.write_to(&mut self.facts);
         self.reconcile_files(&followed, sender);
@@ -266,7 +266,7 @@ impl Tracker {
             }
             Observed::Script(report) => {
                 self.scripts.handle_report(report, &self.config, now);
-                self.facts.scripts = self.scripts.conditions();
+                self.scripts.write_to(&mut self.facts);
             }
             Observed::Files { task, readings } => {
                 if task == self.files.task {
@@ -333,7 +333,7 @@ impl Tracker {
     /// The instances that `node` holds, without those that a pause keeps here despite their checks.
     fn releasable<'a>(&self, state: &'a State, node: NodeId) -> Vec<HeldInstance<'a>> {
         let mut held = state.held_by(node);
-        if state.pause.is_none() {
+        if state.pause.is_none() && !state.is_verifying_switch() {
             return held;
         }
         let paused = state.units().filter(|(unit, ..)| state.is_paused(&unit.members));

@@ -94,7 +94,7 @@ pub(crate) fn is_named(pid: u32, name: &str) -> bool {
     read_process(pid, false).is_some_and(|(comm, _)| comm == name.as_bytes())
 }
 
-fn all_pids() -> impl Iterator<Item = u32> {
+pub(crate) fn all_pids() -> impl Iterator<Item = u32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, Config, ItemResult, TrackScript, Tracking};
-use leasehold_node_core::host::tracking::{ItemState, Steadiness, Streak};
+use leasehold_node_core::host::tracking::{Facts, ItemState, Steadiness, Streak};
 use leasehold_node_core::observability::last_result::{LastResult, ResultKind};
 use leasehold_raft::clock::unix_ms;
 use tokio::sync::{Semaphore, mpsc};
@@ -178,7 +178,13 @@ impl Scripts {
         self.running.iter().map(|(name, running)| (name, &running.last))
     }
 
-    pub(super) fn conditions(&self) -> BTreeMap<String, ItemState> {
+    pub(super) fn write_to(&self, facts: &mut Facts) {
+        facts.scripts = self.conditions();
+        let rising = self.running.iter().filter(|(_, own)| own.is_rising && own.unusable.is_none());
+        facts.rising_scripts = rising.map(|(name, _)| name.clone()).collect();
+    }
+
+    fn conditions(&self) -> BTreeMap<String, ItemState> {
         let condition = |running: &Running| match (&running.unusable, running.streak.is_healthy()) {
             (Some(why), _) => ItemState::Unusable(why.clone()),
             (None, None) => ItemState::Unknown,

@@ -131,6 +131,14 @@ fn the_settings_of_alerts_need_format_10() {
     }
 }
 
+#[test]
+fn the_settings_of_tickles_and_lifetimes_need_format_11() {
+    use serde_json::json;
+    for global in [json!({"tickle": false}), json!({"long_vip_lifetime": true})] {
+        assert_format(&json!({"global": global}), 11);
+    }
+}
+
 fn assert_format(document: &serde_json::Value, format: u8) {
     let config: leasehold_model::Config = serde_json::from_value(document.clone()).unwrap();
     let (empty, note) = (crate::state::State::default(), crate::state::Note::default);

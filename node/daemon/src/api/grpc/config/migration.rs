@@ -7,7 +7,7 @@ use anyhow::{Context, anyhow, ensure};
 use futures::future::join_all;
 use leasehold_model::{NodeId, Role};
 use leasehold_node_core::changes::migration::{
-    CheckedConfig, Inspection, Inspections, Report, judge,
+    CheckedConfig, Inspection, Inspections, Report, WAY_BACK, judge,
 };
 use leasehold_node_core::host::tracking::tracked_items;
 use leasehold_node_core::placement::timers::{PREFLIGHT_CHECK_WITHIN, PREFLIGHT_WITHIN};
@@ -27,9 +27,6 @@ use crate::api::grpc::wait::{COMPLETION_TIMEOUT, POLL_INTERVAL, reaches_state};
 use crate::api::propose::propose_for;
 use crate::director::migration::inspect;
 
-const TAKEN_OVER: &str = "Leasehold has taken over already; to go back, run `systemctl disable --now \
-    leasehold` and `leasehold close --all` on every director, and only then start keepalived";
-
 impl ConfigService {
     pub(crate) async fn advance_migration(
         &self,
@@ -43,7 +40,7 @@ impl ConfigService {
         let phase = state.migration_phase().filter(|phase| **phase != MigrationPhase::Cancelled);
         let change = match (request.action(), phase) {
             (Action::Judge, Some(MigrationPhase::Rehearsal)) => {
-                let (inspections, unreachable) = self.inspect_members(&state).await;
+                let (inspections, unreachable) = self.inspect_members(&state, false).await;
                 return respond(&judge(&state, &inspections, &unreachable).0);
             }
             (Action::Switch, Some(MigrationPhase::Rehearsal)) => {
@@ -54,7 +51,10 @@ impl ConfigService {
             }
             (Action::Forget, _) => MigrationChange::Forget,
             (_, None) => return Err(Status::failed_precondition(NO_REHEARSAL)),
-            _ if !state.is_rehearsing() => return Err(Status::failed_precondition(TAKEN_OVER)),
+            _ if !state.is_rehearsing() => {
+                let why = format!("Leasehold has taken over already; {WAY_BACK}");
+                return Err(Status::failed_precondition(why));
+            }
             (Action::AllowScripts, _) => {
                 MigrationChange::AllowScripts(request.scripts.into_iter().collect())
             }
@@ -78,10 +78,11 @@ impl ConfigService {
         state: &State,
         request: &MigrateRequest,
     ) -> Result<MigrationChange, Status> {
-        let (inspections, unreachable) = self.inspect_members(state).await;
+        let (inspections, unreachable) = self.inspect_members(state, true).await;
         let (report, mut plan) = judge(state, &inspections, &unreachable);
         plan.by_hand = request.by_hand;
-        let refusal = report.refusal(request.ignore_failing_checks).or_else(|| {
+        plan.verifications.values_mut().for_each(|own| own.masks &= !request.by_hand);
+        let refusal = report.refusal(request.ignore_failing_checks, &request.accept).or_else(|| {
             let (node, _) = inspections.iter().find(|(_, own)| !plan.by_hand && own.needs_operator())?;
             Some(format!(
                 "{} can't stop its keepalived with systemctl; run `leasehold migrate switch --by-hand`",
@@ -96,10 +97,15 @@ impl ConfigService {
         }
     }
 
-    async fn inspect_members(&self, state: &State) -> (Inspections, BTreeMap<NodeId, String>) {
+    async fn inspect_members(
+        &self,
+        state: &State,
+        try_ports: bool,
+    ) -> (Inspections, BTreeMap<NodeId, String>) {
+        let request = InspectHostRequest { applied: state.applied, try_ports };
         let calls = state.members.keys().map(|node| async move {
             let limit = PREFLIGHT_CHECK_WITHIN + PREFLIGHT_WITHIN;
-            let found = timeout(limit, self.inspect_member(state, *node)).await;
+            let found = timeout(limit, self.inspect_member(state, *node, request)).await;
             (*node, found.unwrap_or_else(|_| Err(anyhow!("it did not answer in time"))))
         });
         let (mut inspections, mut unreachable) = (Inspections::new(), BTreeMap::new());
@@ -117,9 +123,10 @@ impl ConfigService {
         &self,
         state: &State,
         node: NodeId,
+        request: InspectHostRequest,
     ) -> anyhow::Result<Option<Inspection>> {
         if node == self.view.node {
-            return self.inspect_here(state.applied).await.map(Some);
+            return self.inspect_here(request).await.map(Some);
         }
         let member = &state.members[&node];
         let mut client =
@@ -127,24 +134,32 @@ impl ConfigService {
         if member.role == Role::Witness {
             return Ok(None);
         }
-        let answer = client.inspect_host(InspectHostRequest { applied: state.applied }).await;
+        let answer = client.inspect_host(request).await;
         let answer = answer.map_err(|status| anyhow!("{}", status.message()))?;
         Ok(serde_json::from_slice(&answer.get_ref().json)?)
     }
 
-    pub(crate) async fn serve_inspection(&self, applied: u64) -> Reply<InspectHostResponse> {
-        let found = self.inspect_here(applied).await;
+    pub(crate) async fn serve_inspection(
+        &self,
+        request: InspectHostRequest,
+    ) -> Reply<InspectHostResponse> {
+        let found = self.inspect_here(request).await;
         let found = found.map_err(|why| Status::failed_precondition(format!("{why:#}")))?;
         Ok(Response::new(InspectHostResponse { json: json(&found)? }))
     }
 
-    async fn inspect_here(&self, applied: u64) -> anyhow::Result<Inspection> {
+    async fn inspect_here(&self, request: InspectHostRequest) -> anyhow::Result<Inspection> {
         let until = Instant::now() + PREFLIGHT_CHECK_WITHIN;
-        while !self.has_checked(applied) {
-            ensure!(Instant::now() < until, "its checks have no results yet");
+        let is_rising = || !self.tracked.borrow().rising_scripts.is_empty();
+        while !self.has_checked(request.applied) || is_rising() {
+            if Instant::now() >= until {
+                // The report names a rising script.
+                ensure!(is_rising(), "its checks have no results yet");
+                break;
+            }
             sleep(POLL_INTERVAL).await;
         }
-        Box::pin(inspect(self.current_results(), &self.view.own_report)).await
+        Box::pin(inspect(self.current_results(), &self.view.own_report, request.try_ports)).await
     }
 
     /// Whether the running checks have results for the entry `applied`, so that the takeover will not

@@ -67,6 +67,8 @@ pub(crate) fn warn<'a>(
 ) -> Vec<String> {
     let homes = config.vip_index();
     let reports = state.members.iter().filter_map(|(node, member)| Some((member, report(*node)?)));
+    // Such a director leaves the address to its keepalived.
+    let reports = reports.filter(|(_, report)| report.taken_from_keepalived.is_none());
     let own = reports.flat_map(|(member, report)| {
         report.own_addresses.iter().filter_map(|address| {
             let (name, instance) = (&member.name, homes.of(*address)?);

@@ -1,5 +1,8 @@
 //! Tests of a migration of two directors, from the rehearsal to its end.
 
+mod objections;
+mod verification;
+
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -7,7 +10,9 @@ use std::time::Duration;
 
 use leasehold_model::{Code, MemberReport, NodeId, Role};
 use leasehold_node_config::document::parse_toml;
-use leasehold_raft_core::state::{Command, Entry, MigrationChange, Outcome, State, SwitchPlan};
+use leasehold_raft_core::state::{
+    Command, Entry, MigrationChange, Note, Outcome, State, SwitchPlan,
+};
 
 use super::*;
 use crate::lease::leader::{PlacementInput, Reports};
@@ -32,7 +37,7 @@ struct Pair {
 
 impl Pair {
     fn rehearsing(more: &str) -> Self {
-        let mut host = Inspection::default();
+        let mut host = Inspection { tracked: Some(Default::default()), ..Inspection::default() };
         host.keepalived.runs = true;
         host.report.interfaces_up.insert("eth0".to_owned());
         let hosts = [(MASTER, host.clone()), (BACKUP, host)].into();
@@ -59,7 +64,7 @@ impl Pair {
 
     fn configure(&mut self, more: &str) -> Outcome {
         let config = Arc::new(parse_toml("a.toml", &format!("{WEB}{more}")).0.unwrap());
-        self.apply(Command::Apply { config, if_revision: None, note: None })
+        self.apply(Command::Apply { config, if_revision: None, note: Some(Note::default()) })
     }
 
     fn host(&mut self, node: NodeId) -> &mut Inspection {

@@ -1,0 +1,210 @@
+//! Foretells where each group goes if one check fails on its holder.
+//!
+//! A check that stops keepalived causes a failover whatever its weight and exit status are. So these
+//! may never have been right, and after the switch only they count.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use leasehold_model::{Config, MemberReport, NodeId, Tag, Tracking, Unit};
+use leasehold_raft_core::state::{State, SwitchPlan};
+
+use super::scripts::revisions;
+use super::{Inspection, Inspections, ObjectionKind, Report};
+use crate::changes::plan::{ClusterView, holders};
+use crate::host::tracking::{Facts, ItemState, combined, evaluate};
+use crate::lease::leader::{PlacementInput, Reports};
+
+/// The most groups whose failovers are listed, since each check takes a run of placement. Groups
+/// with a script that stops keepalived are always listed.
+const GROUPS_MAX: usize = 64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Interface,
+    Script,
+    Endpoint,
+    Process,
+    File,
+}
+
+/// A tracked item, by its name.
+type Check = (Kind, String);
+
+struct Forecasts<'a> {
+    after: &'a State,
+    inspections: &'a Inspections,
+    /// The holder of each instance, if a check fails on a director.
+    known: BTreeMap<(NodeId, Check), BTreeMap<String, NodeId>>,
+}
+
+pub(super) fn add_failovers(
+    report: &mut Report,
+    after: &State,
+    plan: &SwitchPlan,
+    inspections: &Inspections,
+) {
+    let mut forecasts = Forecasts { after, inspections, known: BTreeMap::new() };
+    let (mut stopping, mut unlisted) = (stopping_scripts(after, inspections), 0);
+    for (index, unit) in after.config.units().iter().enumerate() {
+        let Some(&master) = plan.masters.get(unit.name) else { continue };
+        let stopping = stopping.remove(unit.name).unwrap_or_default();
+        if inspections[&master].tracked.is_none() || (index >= GROUPS_MAX && stopping.is_empty()) {
+            unlisted += 1;
+            continue;
+        }
+        let (host, group, mut leaves) = (after.name_of(master), unit.name, BTreeMap::new());
+        for check in checks(&after.config, unit, &host) {
+            let holder = forecasts.holder(unit, master, &check);
+            let outcome = match holder {
+                Some(next) if next != master => format!("moves to {}", after.name_of(next)),
+                Some(_) => format!("moves nowhere: it stays on {host}"),
+                None => "moves nowhere: it is down, since no other director can hold it".to_owned(),
+            };
+            report.failovers.push(format!("if {} on {host}, {group} {outcome}", describe(&check)));
+            leaves.insert(check, holder != Some(master));
+        }
+        for script in stopping {
+            let found = match leaves.get(&(Kind::Script, script.clone())) {
+                Some(false) => Some((
+                    format!("with its weight a failure leaves the VIP on {host}"),
+                    "remove the weight in the cluster file, and track a copy that exits with 1 instead",
+                )),
+                Some(true) => only_stops_keepalived(after, inspections, &script).then(|| {
+                    ("that will move no VIP".to_owned(), "track a copy that exits with 1 instead")
+                }),
+                None if leaves
+                    .iter()
+                    .any(|((kind, _), leaves)| *leaves && *kind != Kind::Interface) =>
+                {
+                    None
+                }
+                None => Some((
+                    format!("no check in its place takes the VIP from {host}"),
+                    "track the service, without a weight",
+                )),
+            };
+            report.objections.extend(found.map(|(why, remedy)| {
+                let reason =
+                    format!("{group}: the original script {script} stops keepalived, and {why}");
+                ObjectionKind::NoFailover.because(reason, remedy)
+            }));
+        }
+    }
+    if unlisted > 0 {
+        report.failovers.push(format!("groups whose failovers are not foretold: {unlisted}"));
+    }
+}
+
+/// By group: the tracked scripts that stop keepalived in any revision of the rehearsal.
+fn stopping_scripts<'a>(
+    state: &'a State,
+    inspections: &Inspections,
+) -> BTreeMap<&'a str, BTreeSet<String>> {
+    let mut all: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    for (node, own) in inspections {
+        let host = state.name_of(*node);
+        for config in revisions(state).map(|revision| revision.config) {
+            let stops = |(kind, name): &Check| {
+                let script = config.scripts.get(name).filter(|_| *kind == Kind::Script);
+                script.is_some_and(|script| {
+                    own.effects_of(&script.at(&host).command).stops_keepalived
+                })
+            };
+            for unit in config.units() {
+                let found = checks(config, &unit, &host).into_iter().filter(stops);
+                all.entry(unit.name).or_default().extend(found.map(|(_, name)| name));
+            }
+        }
+    }
+    all
+}
+
+/// Whether some director still has a version of the script that stops keepalived instead of failing.
+fn only_stops_keepalived(state: &State, inspections: &Inspections, script: &str) -> bool {
+    let Some(script) = state.config.scripts.get(script) else { return false };
+    inspections.iter().any(|(node, own)| {
+        let effects = own.effects_of(&script.at(&state.name_of(*node)).command);
+        effects.stops_keepalived && !effects.fails_after_stopping
+    })
+}
+
+fn checks(config: &Config, unit: &Unit<'_>, host: &str) -> BTreeSet<Check> {
+    let (group, mut all) = (unit.sync_group.map(|group| group.tracking_at(host)), BTreeSet::new());
+    for (_, instance) in &unit.members {
+        let Tracking { interfaces, scripts, endpoints, processes, files } =
+            combined(config, &instance.tracking_at(host), group.as_ref());
+        let links = interfaces.keys().map(|name| instance.interface_name_at(name, host));
+        all.extend(links.map(|name| (Kind::Interface, name.to_owned())));
+        let kinds = [Kind::Script, Kind::Endpoint, Kind::Process, Kind::File];
+        for (kind, items) in kinds.into_iter().zip([scripts, endpoints, processes, files]) {
+            all.extend(items.into_keys().map(|name| (kind, name)));
+        }
+    }
+    all
+}
+
+fn describe((kind, name): &Check) -> String {
+    match kind {
+        Kind::Interface => format!("interface {name} goes down"),
+        Kind::Script => format!("script {name} fails"),
+        Kind::Endpoint => format!("endpoint {name} fails"),
+        Kind::Process => format!("process {name} ends"),
+        Kind::File => format!("file {name} contains 1"),
+    }
+}
+
+fn fail(facts: &mut Facts, (kind, name): Check) {
+    let failed = ItemState::Failed("fails".to_owned());
+    match kind {
+        Kind::Interface => facts.interfaces_up.retain(|link| *link != name),
+        Kind::Script => facts.scripts.extend([(name, failed)]),
+        Kind::Endpoint => facts.endpoints.extend([(name, failed)]),
+        Kind::Process => facts.processes.extend([(name, failed)]),
+        Kind::File => facts.files.extend([(name, 1)]),
+    }
+}
+
+impl Forecasts<'_> {
+    fn holder(&mut self, unit: &Unit<'_>, master: NodeId, check: &Check) -> Option<NodeId> {
+        let key = (master, check.clone());
+        if !self.known.contains_key(&key) {
+            self.known.insert(key.clone(), self.place(master, check));
+        }
+        self.known[&key].get(unit.members[0].0).copied()
+    }
+
+    fn place(&self, master: NodeId, check: &Check) -> BTreeMap<String, NodeId> {
+        let reports = self.inspections.iter().map(|(node, own)| {
+            (*node, self.report(*node, own, (*node == master).then_some(check)))
+        });
+        let (reports, no_reports) = (BTreeMap::from_iter(reports), Reports::default());
+        let input = PlacementInput::new(self.after, &no_reports, |_, _| false);
+        let (mut directors, slots, held) = (input.directors(), input.slots(), &BTreeMap::new());
+        directors.iter_mut().for_each(|director| director.report = reports.get(&director.node));
+        let all =
+            holders(&ClusterView { directors: &directors, slots: &slots, leader: master, held });
+        all.into_iter().filter_map(|(name, nodes)| Some((name, *nodes.ok()?.first()?))).collect()
+    }
+
+    /// The report that `node` would send. A script without a result is taken to pass.
+    fn report(&self, node: NodeId, own: &Inspection, failed: Option<&Check>) -> MemberReport {
+        let (mut report, config) = (own.report.clone(), &self.after.config);
+        let Some(mut facts) = own.tracked.clone() else { return report };
+        for name in config.scripts.keys() {
+            if !facts.scripts.contains_key(name) || facts.rising_scripts.contains(name) {
+                facts.scripts.insert(name.clone(), ItemState::Healthy);
+            }
+        }
+        facts.interfaces_up.clone_from(&report.interfaces_up);
+        if let Some(check) = failed {
+            fail(&mut facts, check.clone());
+        }
+        report.conditions.retain(|_, condition| !condition.code.has(Tag::Tracking));
+        for (name, verdict) in evaluate(config, &self.after.name_of(node), &facts, &BTreeMap::new())
+        {
+            verdict.conditions().for_each(|found| report.conditions.insert(Some(&name), found));
+            report.priority_delta.insert(name, verdict.priority_delta);
+        }
+        MemberReport { interfaces_up: facts.interfaces_up, ..report }
+    }
+}

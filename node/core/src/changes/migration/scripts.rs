@@ -1,0 +1,130 @@
+//! The scripts of a migration, as keepalived has them and as the operator has changed them since.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use leasehold_model::{Config, Notify, Script, Unit};
+use leasehold_node_config::shell;
+use leasehold_raft_core::state::{RevisionView, State};
+use serde::{Deserialize, Serialize};
+
+use super::{Inspections, ObjectionKind, Report};
+
+/// The message of a revision that has keepalived's files as they are.
+pub const IMPORT_MESSAGE: &str = "rehearsal of keepalived's files";
+
+const LIFT_SANDBOX: &str = "the drop-in under \"The unit\" in installing.md";
+
+/// What a command line and the files that it runs appear to do.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ScriptEffects {
+    pub stops_keepalived: bool,
+    /// It then exits with a failure, so it also works as a check.
+    pub fails_after_stopping: bool,
+    pub mounts: bool,
+}
+
+impl ScriptEffects {
+    #[must_use]
+    pub fn of(text: &str) -> Self {
+        Self {
+            stops_keepalived: shell::stops_keepalived(text),
+            fails_after_stopping: shell::fails_after_stopping(text),
+            mounts: shell::mounts(text),
+        }
+    }
+}
+
+/// The revisions of this rehearsal, the newest first.
+pub(super) fn revisions(state: &State) -> impl Iterator<Item = RevisionView<'_>> {
+    state.revisions().rev().take_while(|revision| !revision.config.instances.is_empty())
+}
+
+/// What keepalived runs, whatever the operator has edited in the cluster file.
+pub(super) fn imported(state: &State) -> &Config {
+    let import = revisions(state).find(|revision| {
+        revision.origin.is_some_and(|origin| origin.note.message == IMPORT_MESSAGE)
+    });
+    import.map_or(&state.config, |revision| revision.config)
+}
+
+/// The command lines whose [effects](ScriptEffects) `director` reads.
+#[must_use]
+pub fn command_lines(state: &State, director: &str) -> BTreeSet<String> {
+    let mut lines = BTreeSet::new();
+    for RevisionView { config, .. } in revisions(state) {
+        lines.extend(config.scripts.values().map(|script| script.at(director).command));
+        lines.extend(notify_scripts(config, director).into_iter().map(|(_, line)| line));
+    }
+    lines
+}
+
+/// The notify settings of a unit's instances and of its sync group.
+pub(super) fn notify_settings(unit: &Unit<'_>, director: &str) -> Vec<Notify> {
+    let own = unit.members.iter().map(|(_, instance)| instance.notify_at(director));
+    own.chain(unit.sync_group.map(|group| group.notify_at(director))).collect()
+}
+
+pub(super) fn has_master_script(unit: &Unit<'_>, director: &str) -> bool {
+    let all = notify_settings(unit, director);
+    all.iter().any(|own| own.notify_master.is_some() || own.notify.is_some())
+}
+
+pub(super) fn has_stop_script(config: &Config, director: &str) -> bool {
+    let all = notify_scripts(config, director);
+    all.iter().any(|(setting, _)| matches!(*setting, "notify_stop" | "notify"))
+}
+
+/// The setting and command line of each notify script, also of the virtual and real servers.
+fn notify_scripts(config: &Config, director: &str) -> BTreeSet<(&'static str, String)> {
+    let mut all = BTreeSet::new();
+    let mut add = |setting, script: Option<&Script>| {
+        all.extend(script.map(|script| (setting, script.command.clone())));
+    };
+    for own in config.units_at(director).iter().flat_map(|unit| notify_settings(unit, director)) {
+        own.scripts().into_iter().for_each(|(setting, script)| add(setting, script.as_ref()));
+    }
+    for server in config.virtual_servers.iter() {
+        add("quorum_up", server.quorum_up.as_deref());
+        add("quorum_down", server.quorum_down.as_deref());
+        for real in &server.real_servers {
+            add("notify_up", real.notify_up.as_deref());
+            add("notify_down", real.notify_down.as_deref());
+        }
+    }
+    all
+}
+
+/// Lists the notify scripts, and objects to those that would lose their effect.
+pub(super) fn add_notify_scripts(report: &mut Report, state: &State, inspections: &Inspections) {
+    let mut hosts: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (node, own) in inspections {
+        let name = state.name_of(*node);
+        for (setting, line) in notify_scripts(&state.config, &name) {
+            let (effects, script) = (own.effects_of(&line), format!("{setting} `{line}`"));
+            if effects.mounts && own.has_own_mounts {
+                report.objections.push(ObjectionKind::Sandbox.because(
+                    format!(
+                        "{script} changes mounts, which Leasehold's sandbox on {name} prevents"
+                    ),
+                    format!("add {LIFT_SANDBOX} there, and restart Leasehold"),
+                ));
+            }
+            if effects.stops_keepalived && matches!(setting, "notify_down" | "quorum_down") {
+                report.objections.push(ObjectionKind::NoFailover.because(
+                    format!("{script} stops keepalived on {name}, which will move no VIP"),
+                    "remove it from the cluster file, and let the instance track the service",
+                ));
+            }
+            hosts.entry(script).or_default().push(name.clone());
+        }
+    }
+    let lines = hosts.iter().map(|(script, names)| format!("{script} on {}", names.join(" and ")));
+    report.notify_scripts = lines.collect();
+    if !hosts.is_empty() {
+        report.differences.push(format!(
+            "notify scripts inherit the sandbox of Leasehold's unit: without {LIFT_SANDBOX}, they \
+             can't mount, load modules, or write to /usr, /boot, /home or /root"
+        ));
+    }
+}
