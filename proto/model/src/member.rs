@@ -11,7 +11,7 @@ use crate::client_check::ClientView;
 use crate::cloud::AttachmentStatus;
 use crate::condition::{Code, Condition, Conditions, Severity};
 use crate::connectivity::Connectivity;
-use crate::id::{GroupId, NodeId, Revision};
+use crate::id::{NodeId, Revision};
 use crate::overriding::RealName;
 use crate::report_format::EncodedReport;
 use crate::{ForeignMaster, Instance, pairs};
@@ -131,9 +131,9 @@ pub struct MemberReport {
     pub other_clusters_checked: Option<Revision>,
     /// VRRP routers outside the cluster, per instance.
     pub foreigners: BTreeMap<String, ForeignRouter>,
-    /// From a director that has keepalived, and has yet to serve with this cluster: the groups that
+    /// From a director that has keepalived, and has yet to serve with this cluster: the VIPs that
     /// it has seen the cluster hold. It leaves all others to keepalived.
-    pub taken_from_keepalived: Option<BTreeSet<GroupId>>,
+    pub taken_from_keepalived: Option<BTreeSet<IpAddr>>,
     /// The first few permanent addresses of the director's machine. Using one as a VIP would cause
     /// an address conflict.
     pub own_addresses: BTreeSet<IpAddr>,
@@ -168,8 +168,10 @@ pub struct MemberReport {
 impl MemberReport {
     /// Whether the director yields `instance` to keepalived, although it is not set to yield.
     #[must_use]
-    pub fn leaves_to_keepalived(&self, group: GroupId, instance: &Instance) -> bool {
-        self.taken_from_keepalived.as_ref().is_some_and(|taken| !taken.contains(&group))
+    pub fn yields_to_keepalived(&self, instance: &Instance) -> bool {
+        let Some(taken) = &self.taken_from_keepalived else { return false };
+        instance.vips().next().is_some()
+            && instance.vips().all(|vip| !taken.contains(&vip.address))
             && !instance.shared
             && instance.adverts.foreign_master != ForeignMaster::Yield
     }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     AttachmentStatus, ClientView, Code, Condition, ConditionCause, Conditions, Connectivity, Down,
-    ForeignRouter, GroupId, ItemResult, MemberReport, NodeId, Revision, Severity, Tag,
+    ForeignRouter, ItemResult, MemberReport, NodeId, Revision, Severity, Tag,
 };
 
 /// A reason for each instance.
@@ -35,7 +35,7 @@ pub(crate) struct EncodedReport {
     services_checked: Option<Revision>,
     foreigners: BTreeMap<String, ForeignRouter>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    taken_from_keepalived: Option<BTreeSet<GroupId>>,
+    taken_from_keepalived: Option<BTreeSet<IpAddr>>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     own_addresses: BTreeSet<IpAddr>,
     ipvs: Option<bool>,

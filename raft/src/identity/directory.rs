@@ -13,7 +13,7 @@
 //! arbiter.json   a digest of the arbiter's setting that has passed the test
 //! connections.json  the clients to tickle, from a clean stop until the next start
 //! outages.json   when the running outages began
-//! served.json    the groups that this director has seen the cluster hold, since `close --all`
+//! served.json    the VIPs that this director has seen the cluster hold, since `close --all`
 //! store/         Raft's log, vote and snapshots
 //! lock           flock; holds the id of the process that uses the directory
 //! guard.lock     flock of the daemon's guard

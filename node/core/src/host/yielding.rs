@@ -59,6 +59,7 @@ pub enum Probed {
 pub struct ForeignUse {
     finding: Finding,
     next_probe: BootNanos,
+    hears_master: bool,
 }
 
 impl ForeignUse {
@@ -74,9 +75,18 @@ impl ForeignUse {
         } else if is_known {
             self.finding = Finding::Known;
         } else if self.finding == Finding::Known {
-            *self = Self { finding: Finding::Gone, next_probe: now };
+            (self.finding, self.next_probe) = (Finding::Gone, now);
         } else if self.finding == Finding::Irrelevant {
-            *self = Self { finding: Finding::Unprobed, next_probe: now };
+            (self.finding, self.next_probe) = (Finding::Unprobed, now);
+        }
+    }
+
+    /// Before the first takeover, a master with our VRID may have other addresses, so only probes
+    /// tell. But the end of its adverts shows that no unheard backup needs to be waited for.
+    pub fn handle_master(&mut self, is_heard: bool, now: BootNanos) {
+        let has_gone = std::mem::replace(&mut self.hears_master, is_heard) && !is_heard;
+        if has_gone && matches!(self.finding, Finding::Answered | Finding::SilentSince(_)) {
+            (self.finding, self.next_probe) = (Finding::Gone, now);
         }
     }
 
@@ -190,6 +200,20 @@ mod tests {
                 assert_eq!(vips.is_free(), second >= free_at);
                 assert_eq!(vips.is_in_use(), had_master && second < free_at);
             }
+        }
+    }
+
+    #[test]
+    fn before_the_first_takeover_a_master_counts_only_while_the_vip_answers() {
+        for probed in [Probed::Answered, Probed::Silent] {
+            let mut vips = ForeignUse::default();
+            vips.handle_state(LeaseState::Nobody, false, at(0));
+            vips.handle_master(true, at(0));
+            vips.handle_probe(probed, INTERVAL, at(0));
+            assert_eq!(vips.is_free(), probed == Probed::Silent);
+            vips.handle_master(false, at(1));
+            vips.handle_probe(Probed::Silent, INTERVAL, at(1));
+            assert!(vips.is_free());
         }
     }
 

@@ -1,46 +1,58 @@
-//! Finds out which groups the cluster holds, on a director that has yet to serve with it.
+//! Finds out which VIPs the cluster holds, on a director that has yet to serve with it.
 //!
 //! Such a director may start beside a keepalived that serves the same VIPs. Until the cluster holds a
 //! group, the director treats it as if it had `foreign_master = yield`: it does not fence the VIPs,
 //! and reports [whether they are in use](crate::host::yielding).
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, GroupId};
+use leasehold_model::{BootNanos, Instance, NodeId};
 use leasehold_raft_core::state::State;
 use serde::{Deserialize, Serialize};
 
 use crate::observability::outages::Daemon;
 use crate::placement::timers::STALE_LEASE_TTLS;
 
+const RECORDED_SINCE_FORMAT: u8 = 11;
+
 /// What a director has seen the cluster hold. It outlasts a reboot, but not `close --all`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Served {
-    Groups(BTreeSet<GroupId>),
-    /// Every group of a configuration. Groups that are added later are fenced at once.
+    Vips(BTreeSet<IpAddr>),
+    /// Every VIP of a configuration. VIPs that are added later are fenced at once.
     All,
 }
 
 impl Default for Served {
     fn default() -> Self {
-        Self::Groups(BTreeSet::new())
+        Self::Vips(BTreeSet::new())
     }
 }
 
 impl Served {
-    /// `None` once no group is left.
+    /// For a director without a record. `state` is from its last run, and earlier releases kept none.
     #[must_use]
-    pub fn groups(&self) -> Option<BTreeSet<GroupId>> {
-        if let Self::Groups(groups) = self { Some(groups.clone()) } else { None }
+    pub fn without_record(state: &State, node: NodeId) -> Self {
+        let own = state.members.get(&node).filter(|own| own.incarnation > 0);
+        let has_served = own.is_some_and(|own| own.format < RECORDED_SINCE_FORMAT)
+            && state.leases.values().any(|lease| lease.epoch.0 > 0);
+        if has_served { Self::All } else { Self::default() }
+    }
+
+    /// `None` once no VIP is left.
+    #[must_use]
+    pub fn vips(&self) -> Option<BTreeSet<IpAddr>> {
+        if let Self::Vips(vips) = self { Some(vips.clone()) } else { None }
     }
 }
 
 #[derive(Debug)]
 pub struct FirstTakeover {
     own: Daemon,
-    taken: BTreeSet<GroupId>,
+    taken: BTreeSet<IpAddr>,
     /// The first applied index with this daemon's start.
     started: Option<u64>,
     leader_since: Option<BootNanos>,
@@ -48,7 +60,7 @@ pub struct FirstTakeover {
 
 impl FirstTakeover {
     #[must_use]
-    pub fn new(own: Daemon, taken: BTreeSet<GroupId>) -> Self {
+    pub fn new(own: Daemon, taken: BTreeSet<IpAddr>) -> Self {
         Self { own, taken, started: None, leader_since: None }
     }
 
@@ -67,12 +79,12 @@ impl FirstTakeover {
         now: BootNanos,
     ) -> Served {
         if !state.has_start(self.own.0, self.own.1) {
-            return Served::Groups(self.taken.clone());
+            return Served::Vips(self.taken.clone());
         }
         let started = *self.started.get_or_insert(state.applied);
         let has_lasted =
             self.leader_since.is_some_and(|since| now.since(since) >= ttl * STALE_LEASE_TTLS);
-        for (group, lease) in state.leases.iter() {
+        for (_, _, instance, lease) in state.instances() {
             let Some(holder) = lease.holder else { continue };
             let renews = || {
                 state
@@ -81,22 +93,23 @@ impl FirstTakeover {
                     .is_some_and(|member| is_heard((holder, member.incarnation)))
             };
             if holder == self.own.0 || lease.epoch.0 > started || has_lasted || renews() {
-                self.taken.insert(*group);
+                self.taken.extend(instance.vips().map(|vip| vip.address));
             }
         }
         let has_all = !state.groups.is_empty()
-            && state.groups.values().all(|group| self.taken.contains(group));
-        if has_all { Served::All } else { Served::Groups(self.taken.clone()) }
+            && state.instances().all(|(_, _, instance, _)| self.has_taken(instance));
+        if has_all { Served::All } else { Served::Vips(self.taken.clone()) }
     }
 
     /// Whether time or a renewal can change the result for the same `state`.
     #[must_use]
     pub fn doubts_holder(&self, state: &State) -> bool {
-        self.started.is_some()
-            && state
-                .leases
-                .iter()
-                .any(|(group, lease)| lease.holder.is_some() && !self.taken.contains(group))
+        let mut held = state.instances().filter(|(.., lease)| lease.holder.is_some());
+        self.started.is_some() && held.any(|(_, _, instance, _)| !self.has_taken(instance))
+    }
+
+    fn has_taken(&self, instance: &Instance) -> bool {
+        instance.vips().all(|vip| self.taken.contains(&vip.address))
     }
 }
 
@@ -104,14 +117,15 @@ impl FirstTakeover {
 mod tests {
     use std::sync::Arc;
 
-    use leasehold_model::{Epoch, NodeId};
+    use leasehold_model::{Epoch, GroupId, MemberReport};
+    use leasehold_node_config::document::parse_toml;
     use leasehold_raft_core::state::{FORMAT, Lease};
 
     use super::*;
 
     const TTL: Duration = Duration::from_secs(1);
 
-    /// ds2 holds the only group.
+    /// ds2 holds the only group, that of `web`.
     fn held_since(epoch: u64) -> State {
         let (members, groups) = (
             crate::fixtures::directors(2, FORMAT),
@@ -120,6 +134,14 @@ mod tests {
         let mut state = State { members, groups, applied: epoch.max(9), ..State::default() };
         let lease = Lease { holder: Some(NodeId(2)), epoch: Epoch(epoch), ..Lease::default() };
         state.leases.insert(GroupId(1), lease);
+        let instance = |name, id| {
+            format!(
+                "[instance.{name}]\nvirtual_router_id = {id}\ninterface = 'eth0'\n\
+                 virtual_ipaddress = ['192.0.2.{id}/24']\n"
+            )
+        };
+        let text = instance("web", 1) + &instance("mail", 2);
+        state.config = Arc::new(parse_toml("a.toml", &text).0.unwrap());
         state
     }
 
@@ -140,6 +162,29 @@ mod tests {
             );
             let served = first.handle_state(&state, |_| sign == "renewal", TTL, later);
             assert_eq!(served == Served::All, sign != "none", "{sign}");
+        }
+    }
+
+    #[test]
+    fn a_taken_vip_stays_taken_in_a_new_group() {
+        let (mut first, mut state) =
+            (FirstTakeover::new((NodeId(2), 1), BTreeSet::new()), held_since(5));
+        for (name, group) in [("mail", GroupId(2)), ("web", GroupId(3))] {
+            Arc::make_mut(&mut state.groups).insert(name.to_owned(), group);
+            state.leases.insert(group, Lease::default());
+            let taken_from_keepalived =
+                first.handle_state(&state, |_| false, TTL, BootNanos(0)).vips();
+            let report = MemberReport { taken_from_keepalived, ..MemberReport::default() };
+            assert_eq!(report.yields_to_keepalived(&state.config.instances[name]), name == "mail");
+        }
+    }
+
+    #[test]
+    fn a_director_has_served_if_an_earlier_release_has_seen_a_grant() {
+        for (format, epoch, has_served) in [(10, 5, true), (10, 0, false), (FORMAT, 5, false)] {
+            let state =
+                State { members: crate::fixtures::directors(2, format), ..held_since(epoch) };
+            assert_eq!(Served::without_record(&state, NodeId(1)) == Served::All, has_served);
         }
     }
 

@@ -119,7 +119,8 @@ impl Round<'_> {
         }
     }
 
-    /// A new or yielded group stays free for a while.
+    /// A new or yielded group stays free for a while. So does a group that keepalived may serve, for at
+    /// most [`CHECKED_WITHIN`](super::timers::CHECKED_WITHIN).
     fn wait_for_grant(&mut self, slot: &PlacementSlot<'_>) -> Option<Ruling> {
         let is_new = slot.holder.is_none() && slot.cause == Cause::Created;
         if is_new || slot.foreign == Some(Foreign::PossiblyKeepalived) {

@@ -190,11 +190,10 @@ pub fn foreign(directors: &[Director<'_>], members: &[(&str, &Instance)]) -> Opt
 /// What the directors that leave a free group to keepalived have found.
 pub(crate) fn keepalived(
     directors: &[Director<'_>],
-    group: GroupId,
     members: &[(&str, &Instance)],
 ) -> Option<Foreign> {
     let found = |director: &Director<'_>, (name, instance): &(&str, &Instance)| {
-        let report = director.report.filter(|own| own.leaves_to_keepalived(group, instance))?;
+        let report = director.report.filter(|own| own.yields_to_keepalived(instance))?;
         match report.foreigners.get(*name) {
             Some(router) if router.in_use => Some(Foreign::Keepalived),
             Some(router) => router.listens.then_some(Foreign::PossiblyKeepalived),

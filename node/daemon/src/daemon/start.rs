@@ -1,7 +1,7 @@
 //! Starts the daemon. Every check that can fail the start runs before any lease is held.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -10,7 +10,7 @@ use anyhow::{Context, anyhow, bail};
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::fence::{Fence, FenceError, Gate};
 use leasehold_dataplane::{Capability, Sources, links};
-use leasehold_model::{Connectivity, GroupId, MemberReport, Revision, Role};
+use leasehold_model::{Connectivity, MemberReport, Revision, Role};
 use leasehold_node_core::lease::member::Fencing;
 use leasehold_raft::identity::Directory;
 use leasehold_raft::lease::{Profile, Timing};
@@ -85,6 +85,7 @@ async fn start(settings: Settings) -> anyhow::Result<()> {
         }
         clear_leftovers(&directory, &timing, settings.fence).await?;
     }
+    let served = first_takeover::read(&directory).await?;
     let store = open_store(&mut directory)?;
     let listeners =
         listen::bind_all(directory.settings(), dialer.identity.host_addresses()).await?;
@@ -106,7 +107,7 @@ async fn start(settings: Settings) -> anyhow::Result<()> {
         dialer.clone(),
     )
     .await?;
-    let taken = first_takeover::taken(&settings.data_dir, fence.as_ref().map(|(_, gate)| gate))?;
+    let taken = first_takeover::taken(&served, fence.as_ref().map(|(_, gate)| gate))?;
     let first_report = first_report(role, taken.clone()).await?;
     let parts = Parts {
         first_report,
@@ -175,10 +176,7 @@ fn require_writable(directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn first_report(
-    role: Role,
-    taken: Option<BTreeSet<GroupId>>,
-) -> anyhow::Result<MemberReport> {
+async fn first_report(role: Role, taken: Option<BTreeSet<IpAddr>>) -> anyhow::Result<MemberReport> {
     let version = Some(env!("CARGO_PKG_VERSION").to_owned());
     Ok(match role {
         Role::Director => MemberReport {

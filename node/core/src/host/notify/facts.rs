@@ -142,9 +142,7 @@ impl Facts {
             let left_to = |member: &MemberFacts| {
                 let instance = state.config.instances.get(&member.name)?;
                 if !yields(instance) {
-                    return report
-                        .leaves_to_keepalived(unit.lease?, instance)
-                        .then_some(LeftTo::ThisHost);
+                    return report.yields_to_keepalived(instance).then_some(LeftTo::ThisHost);
                 }
                 if member.vips.iter().any(|vip| claims.contains_key(vip)) {
                     return Some(LeftTo::ThisHost);

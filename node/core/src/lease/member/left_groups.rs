@@ -41,7 +41,7 @@ impl LeftGroups {
         }
         let (mut view, mut names) = (State::clone(&state), Vec::new());
         for (name, group, instance, _) in state.instances() {
-            if report.leaves_to_keepalived(group, instance) && !self.granted.contains(&group) {
+            if report.yields_to_keepalived(instance) && !self.granted.contains(&group) {
                 view.leases.insert(group, Lease::default());
                 names.push(name.to_owned());
             }

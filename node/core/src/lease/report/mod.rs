@@ -22,7 +22,7 @@ use std::net::IpAddr;
 
 use leasehold_model::{
     AttachmentStatus, BootNanos, ClientView, Code, Condition, Connectivity, Down, ForeignRouter,
-    GroupId, ItemResult, MemberReport, NodeId, OtherClusters, Problem, Revision, Since, Tag,
+    ItemResult, MemberReport, NodeId, OtherClusters, Problem, Revision, Since, Tag,
 };
 
 use crate::host::tracking::Verdict;
@@ -110,7 +110,7 @@ pub enum Fact {
     FenceMarkErased(Option<String>),
     DiskFull(Option<String>),
     KeepalivedRunning(Option<String>),
-    TakenFromKeepalived(Option<BTreeSet<GroupId>>),
+    TakenFromKeepalived(Option<BTreeSet<IpAddr>>),
     AddressLost(Option<Problem>),
     /// The cluster file is invalid, or the cluster falls short of it.
     ClusterFile(Option<Condition>),

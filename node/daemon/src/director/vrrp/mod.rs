@@ -263,7 +263,7 @@ impl VrrpThread {
                 }
                 None => Instance::new(name.to_owned(), group, adverts, now),
             };
-            router.is_left = followed.report.leaves_to_keepalived(group, instance);
+            router.is_left = followed.report.yields_to_keepalived(instance);
             all.push(router);
         }
         // Instances that left the configuration stop being master.

@@ -32,7 +32,7 @@ pub(super) struct Instance {
     standing: Option<LeaseState>,
     claimed: Option<ForeignBinding>,
     foreign_use: ForeignUse,
-    /// It is [left to keepalived](leasehold_model::MemberReport::leaves_to_keepalived).
+    /// It is [left to keepalived](leasehold_model::MemberReport::yields_to_keepalived).
     pub(super) is_left: bool,
 }
 
@@ -161,8 +161,9 @@ impl Routers {
         for index in &self.dirty {
             let Instance { router, foreign_use, standing, claimed, is_left, .. } =
                 &mut self.all[*index];
-            let is_known =
-                *claimed == Some(ForeignBinding::OnLink) || router.foreign_master(now).is_some();
+            let is_heard = router.foreign_master(now).is_some();
+            foreign_use.handle_master(is_heard && *is_left, now);
+            let is_known = *claimed == Some(ForeignBinding::OnLink) || (is_heard && !*is_left);
             match standing.filter(|_| router.would_yield() || *is_left) {
                 Some(lease) => foreign_use.handle_state(lease, is_known, now),
                 None => *foreign_use = ForeignUse::default(),

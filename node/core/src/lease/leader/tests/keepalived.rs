@@ -40,9 +40,7 @@ fn a_director_that_never_finds_out_does_not_hold_up_the_others() {
     let mut site = LeaderWithDirectors::new(1);
     site.find_keepalived(true, false);
     site.directors.remove(&DS1);
-    let first = (0..5 * TTL).find_map(|_| {
-        site.run(1);
-        site.state.leases[&GROUP].holder.filter(|holder| *holder != DS1)
-    });
-    assert_eq!(first, Some(DS3));
+    site.run(5 * TTL);
+    let grant = site.state.journal.moves().find(|(_, moved)| moved.cause == Cause::Expired);
+    assert_eq!(grant.unwrap().1.to.as_deref(), Some("ds3"));
 }
