@@ -268,7 +268,10 @@ fn headline(
     let left = unheld.filter(|name| !unserved.contains(name)).count();
     let served = instances.saturating_sub(unserved.len() + left);
     let (word, margin) = (verdict.keyword(), margin.filter(|_| verdict != HealthVerdict::Down));
-    if conditions.iter().any(|condition| condition.code == Code::Migration) {
+    let migration = conditions.iter().find(|condition| condition.code == Code::Migration);
+    if migration.is_some_and(|condition| {
+        !condition.reason.starts_with(crate::changes::migration::SWITCH_FAILED)
+    }) {
         return format!("{word}: rehearsing; {served} of {instances} instances left to keepalived");
     }
     let margin = match margin {
