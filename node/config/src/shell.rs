@@ -7,7 +7,10 @@ const PREFIXES: [&str; 21] = [
 ];
 
 /// The programs whose arguments are only text.
-const PRINTERS: [&str; 4] = ["echo", "printf", "logger", "mail"];
+const PRINTERS: [&str; 10] =
+    ["echo", "printf", "logger", "mail", "mailx", "wall", "log", "info", "warn", "error"];
+
+const KEEPALIVED: [&str; 3] = ["keepalived", "keepalived.service", "keepalived.pid"];
 
 /// The words of each command, from its program on.
 fn commands(text: &str) -> impl Iterator<Item = Vec<&str>> {
@@ -45,12 +48,14 @@ pub fn programs(text: &str) -> impl Iterator<Item = &str> {
 /// Whether `text` has a command like `pkill keepalived` or `systemctl stop keepalived`.
 #[must_use]
 pub fn stops_keepalived(text: &str) -> bool {
+    let text = &expand_keepalived(text);
     commands(text).any(|words| is_stop(&words)) || text.lines().any(is_stopping_pipeline)
 }
 
 /// Whether `text` stops keepalived, and always exits with a failure right afterwards.
 #[must_use]
 pub fn fails_after_stopping(text: &str) -> bool {
+    let text = &expand_keepalived(text);
     let all = Vec::from_iter(commands(text));
     let fails = |words: &Vec<&str>| matches!(words[..], ["exit", status, ..] if status.parse().is_ok_and(|status: u8| status > 0));
     let mut stops = (0..all.len()).filter(|at| is_stop(&all[*at])).peekable();
@@ -63,10 +68,26 @@ pub fn mounts(text: &str) -> bool {
     commands(text).any(|words| words.len() > 1 && matches!(file_name(words[0]), "mount" | "umount"))
 }
 
+/// Writes `keepalived` for each variable whose assignment names it.
+fn expand_keepalived(text: &str) -> String {
+    let assignments = text.split(['\n', ';']).filter_map(|line| line.split_once('='));
+    let naming = assignments.filter(|(_, value)| {
+        commands(value).flatten().any(|word| KEEPALIVED.contains(&file_name(word)))
+    });
+    naming.filter_map(|(name, _)| name.split_whitespace().last()).fold(
+        text.to_owned(),
+        |text, name| {
+            text.replace(&format!("${{{name}}}"), "keepalived")
+                .replace(&format!("${name}"), "keepalived")
+        },
+    )
+}
+
 fn is_stop(words: &[&str]) -> bool {
     let has = |names: &[&str]| words.iter().any(|word| names.contains(&file_name(word)));
-    has(&["keepalived", "keepalived.service", "keepalived.pid"])
-        && has(&["stop", "restart", "kill", "pkill", "killall"])
+    has(&KEEPALIVED)
+        && (has(&["stop", "restart", "kill", "pkill", "killall"])
+            || (has(&["disable", "mask"]) && has(&["--now"])))
         && !has(&["-0"])
 }
 
@@ -86,6 +107,9 @@ mod tests {
             "pgrep -x nginx || systemctl stop keepalived",
             "if [ $A -eq 0 ];then\n  /etc/init.d/keepalived stop\nfi",
             "/bin/sh -c 'kill $(cat /run/keepalived.pid)'",
+            "pid=$(pidof keepalived)\nkill $pid",
+            "K=/etc/init.d/keepalived; ${K} stop",
+            "systemctl disable --now keepalived",
             "pgrep keepalived | xargs kill",
             "subprocess.run([\"systemctl\", \"stop\", \"keepalived\"])",
         ] {
@@ -95,6 +119,7 @@ mod tests {
             "# systemctl stop keepalived",
             "exit 1 # was: true; pkill keepalived",
             "echo \"stop keepalived\" >>/var/log/check",
+            "log 'restart failed, keepalived will fail over'",
             "killall -0 keepalived",
         ] {
             assert!(!stops_keepalived(text), "{text}");

@@ -99,7 +99,7 @@ pub(crate) struct Migrate {
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum MigrateCommand {
-    /// Show who would hold each VIP. Exits with 1 unless the rehearsal passes or the switch is done.
+    /// Show who would hold each VIP. Exits with 1 unless the rehearsal passes or the switch has succeeded.
     Status(Output),
     /// Let the directors run the checks' scripts that `migrate status` lists.
     AllowScripts,
@@ -118,7 +118,7 @@ pub(crate) enum MigrateCommand {
     },
     /// Give up a switch that is waiting, or else end the rehearsal and remove its configuration.
     Cancel,
-    /// After the switch, unmask keepalived, and stop warning if it runs on a director.
+    /// After the switch, unmask keepalived, and stop warning that it runs or that the switch failed.
     Forget,
 }
 

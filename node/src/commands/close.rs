@@ -20,11 +20,7 @@ pub(crate) fn close(data_dir: &Path, args: &Close) -> anyhow::Result<()> {
     need_root("close needs root: it unbinds addresses and closes the fence")?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     if args.all {
-        runtime.block_on(free_all())?;
-        SavedFile::SERVED.remove(data_dir);
-        if runtime.block_on(unmask_keepalived())? {
-            out::note("keepalived's unit is no longer masked");
-        }
+        runtime.block_on(free_all(data_dir))?;
         return out::data("no fence is left on this machine");
     }
     // After a failed first start, an error here would follow the real cause in the journal.
@@ -56,8 +52,8 @@ pub(crate) async fn finish(directory: &Directory) -> anyhow::Result<()> {
 }
 
 /// Cleans up after all nodes that ran here. Finds their state in the kernel and in `/run`, so it
-/// needs no data directory.
-async fn free_all() -> anyhow::Result<()> {
+/// works without the data directory.
+async fn free_all(data_dir: &Path) -> anyhow::Result<()> {
     if let Some(pid) = guard::presence::any_here() {
         bail!(
             "a daemon is running on this machine (its guard is process {pid}); stop the daemon \
@@ -76,5 +72,12 @@ async fn free_all() -> anyhow::Result<()> {
     for journal in std::fs::read_dir(JOURNALS).into_iter().flatten().flatten() {
         outcome = outcome.and(leasehold_dataplane::clear(&journal.path()).map_err(Into::into));
     }
-    outcome
+    if outcome.is_ok() {
+        SavedFile::SERVED.remove(data_dir);
+    }
+    let unmasked = unmask_keepalived().await;
+    if matches!(unmasked, Ok(true)) {
+        out::note("keepalived's unit is no longer masked");
+    }
+    outcome.and(unmasked.map(drop))
 }

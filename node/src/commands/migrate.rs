@@ -9,7 +9,7 @@ use leasehold_daemon::support::out;
 use leasehold_model::Role;
 use leasehold_node_config::keepalived;
 use leasehold_node_core::changes::migration::{
-    IMPORT_MESSAGE, Phase, RehearsedGroup, Report, VERIFICATION_MAX, WAY_BACK,
+    IMPORT_MESSAGE, Phase, RehearsedGroup, Report, SWITCH_FAILED, VERIFICATION_MAX, WAY_BACK,
 };
 use leasehold_node_core::placement::timers::{
     SWITCH_BY_HAND_WITHIN, SWITCH_WITHIN, SYSTEMCTL_WITHIN,
@@ -110,6 +110,10 @@ fn status(target: &Target, output: Output) -> anyhow::Result<()> {
     ensure!(report.phase != Phase::None || output.json, NO_REHEARSAL);
     out::data(&if output.json { serde_json::to_string(&report)? } else { render(&report) })?;
     ensure!(report.passes || report.phase == Phase::Done, "the cluster is not ready to switch");
+    ensure!(
+        report.passes || report.failure.is_none(),
+        "{SWITCH_FAILED}; once the service is repaired, run `leasehold migrate forget`"
+    );
     Ok(())
 }
 

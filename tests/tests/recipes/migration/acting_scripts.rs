@@ -35,6 +35,9 @@ fn a_switch_that_ends_the_service_is_refused_and_fails_if_it_is_forced() -> Resu
     for part in ["192.168.1.100:80 answered before", "no notify_master", "close --all"] {
         assert!(error.contains(part), "{error}");
     }
+    let health = site.shell(0, "leasehold health || true")?;
+    assert!(health.starts_with("DEGRADED: 1 of 1") && health.contains(":80 answered"), "{health}");
+    assert!(site.migrate("status").is_err());
     go_back(&mut site).map(drop)
 }
 

@@ -104,7 +104,9 @@ fn a_failed_switch_restores_keepalived_and_can_be_repeated() -> Result<()> {
         site.systemctl(1, words)?;
         site.cluster.eventually(words, is_named, |named| *named == Some(runs))?;
     }
-    site.migrate("forget")?;
+    site.stop_unit(0)?;
+    site.shell(1, "leasehold migrate forget")?;
+    site.cluster.run(0)?;
     let unit = || site.shell(0, "systemctl is-enabled keepalived || true").unwrap_or_default();
     site.cluster.eventually("the mask's removal", unit, |unit| unit.contains("disabled")).map(drop)
 }

@@ -72,6 +72,6 @@ fn commands(script: &TrackScript) -> impl Iterator<Item = &String> {
     script.script_at.values().chain([&script.script.command])
 }
 
-fn command(check: &Check) -> Option<&String> {
+pub(super) fn command(check: &Check) -> Option<&String> {
     if let CheckKind::Misc(misc) = &check.kind { Some(&misc.script.command) } else { None }
 }

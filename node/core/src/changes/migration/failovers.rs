@@ -4,12 +4,13 @@
 //! may never have been right, and after the switch only they count.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
-use leasehold_model::{Config, MemberReport, NodeId, Tag, Tracking, Unit};
+use leasehold_model::{Config, MemberReport, NodeId, ServiceMatch, Tag, Tracking, Unit};
 use leasehold_raft_core::state::{State, SwitchPlan};
 
-use super::scripts::revisions;
-use super::{Inspection, Inspections, ObjectionKind, Report};
+use super::scripts::{imported, notify_settings, revisions, run_at_failure};
+use super::{Inspection, Inspections, Objection, ObjectionKind, Report};
 use crate::changes::plan::{ClusterView, holders};
 use crate::host::tracking::{Facts, ItemState, combined, evaluate};
 use crate::lease::leader::{PlacementInput, Reports};
@@ -63,6 +64,9 @@ pub(super) fn add_failovers(
             report.failovers.push(format!("if {} on {host}, {group} {outcome}", describe(&check)));
             leaves.insert(check, holder != Some(master));
         }
+        if !stopping.is_empty() {
+            report.objections.extend(lost_stop_script(after, unit, &host));
+        }
         for script in stopping {
             let found = match leaves.get(&(Kind::Script, script.clone())) {
                 Some(false) => Some((
@@ -90,12 +94,46 @@ pub(super) fn add_failovers(
             }));
         }
     }
+    for (node, _) in inspections.iter().filter(|(_, own)| own.tracked.is_none()) {
+        let host = after.name_of(*node);
+        let reason =
+            format!("{host} runs an earlier version, which examines neither scripts nor units");
+        report.objections.push(ObjectionKind::NoFailover.because(reason, "upgrade it"));
+    }
     if unlisted > 0 {
         report.failovers.push(format!("groups whose failovers are not foretold: {unlisted}"));
     }
 }
 
-/// By group: the tracked scripts that stop keepalived in any revision of the rehearsal.
+/// A failover by stopping keepalived ran `notify_stop`, which may be all that demotes the old master.
+fn lost_stop_script(state: &State, unit: &Unit<'_>, host: &str) -> Option<Objection> {
+    let original = imported(state).units().into_iter().find(|own| own.name == unit.name)?;
+    let stop = notify_settings(&original, host).into_iter().find_map(|own| own.notify_stop)?;
+    let is_replaced = notify_settings(unit, host).iter().any(|own| {
+        own.notify.is_some() || (own.notify_fault.is_some() && own.notify_backup.is_some())
+    });
+    let reason =
+        format!("{}: a failed check will no longer run notify_stop `{}`", unit.name, stop.command);
+    let remedy = "set notify_fault and notify_backup to that script in the cluster file";
+    (!is_replaced).then(|| ObjectionKind::NotifyStop.because(reason, remedy))
+}
+
+/// The scripts of virtual servers that stop keepalived, each with the server's VIP.
+fn stopping_scripts_of_servers(config: &Config, own: &Inspection) -> Vec<(IpAddr, String)> {
+    let mut all = Vec::new();
+    for server in &config.virtual_servers {
+        for line in run_at_failure(server).filter(|line| own.effects_of(line).stops_keepalived) {
+            for service in config.service_matches(server) {
+                if let ServiceMatch::Address { address, .. } = service {
+                    all.push((address, format!("`{line}`")));
+                }
+            }
+        }
+    }
+    all
+}
+
+/// By group: the scripts that stop keepalived in any revision of the rehearsal.
 fn stopping_scripts<'a>(
     state: &'a State,
     inspections: &Inspections,
@@ -110,7 +148,12 @@ fn stopping_scripts<'a>(
                     own.effects_of(&script.at(&host).command).stops_keepalived
                 })
             };
+            let of_servers = stopping_scripts_of_servers(config, own);
             for unit in config.units() {
+                for vip in unit.members.iter().flat_map(|(_, instance)| instance.vips()) {
+                    let found = of_servers.iter().filter(|(address, _)| *address == vip.address);
+                    all.entry(unit.name).or_default().extend(found.map(|(_, line)| line.clone()));
+                }
                 let found = checks(config, &unit, &host).into_iter().filter(stops);
                 all.entry(unit.name).or_default().extend(found.map(|(_, name)| name));
             }

@@ -15,6 +15,9 @@ use crate::placement::Director;
 pub const WAY_BACK: &str = "to go back, run `systemctl disable --now leasehold` and `leasehold close \
     --all` on every director, and only then `systemctl enable --now keepalived`";
 
+/// Begins the only [`condition`] of a cluster that no longer rehearses.
+pub const SWITCH_FAILED: &str = "the switch from keepalived failed its check";
+
 /// The output of `leasehold migrate status --json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -147,13 +150,20 @@ impl Report {
     }
 }
 
-/// The condition of a cluster that has yet to take over.
+/// The condition of a cluster that has yet to take over, or whose switch has failed its verification.
 #[must_use]
 pub fn condition(state: &State) -> Option<Condition> {
     let report = Report::of(state);
     let condition = Condition::new(Code::Migration, report.summary());
     match report.phase {
-        Phase::None | Phase::Takeover | Phase::Done => None,
+        Phase::None => None,
+        Phase::Takeover | Phase::Done => report.failure.map(|why| {
+            Condition::new(Code::Migration, format!("{SWITCH_FAILED}: {why}"))
+                .with_severity(Severity::Warning)
+                .with_remedy(format!(
+                    "repair the service, and run `leasehold migrate forget`; {WAY_BACK}"
+                ))
+        }),
         Phase::Rehearsal => Some(condition),
         Phase::Switch => Some(
             condition

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_model::{Config, Notify, Script, Unit};
+use leasehold_model::{Config, Notify, Script, Unit, VirtualServer};
 use leasehold_node_config::shell;
 use leasehold_raft_core::state::{RevisionView, State};
 use serde::{Deserialize, Serialize};
 
+use super::checks::command;
 use super::{Inspections, ObjectionKind, Report};
 
 /// The message of a revision that has keepalived's files as they are.
@@ -55,8 +56,16 @@ pub fn command_lines(state: &State, director: &str) -> BTreeSet<String> {
     for RevisionView { config, .. } in revisions(state) {
         lines.extend(config.scripts.values().map(|script| script.at(director).command));
         lines.extend(notify_scripts(config, director).into_iter().map(|(_, line)| line));
+        lines.extend(config.virtual_servers.iter().flat_map(run_at_failure).cloned());
     }
     lines
+}
+
+/// The command lines that run when a real server fails.
+pub(super) fn run_at_failure(server: &VirtualServer) -> impl Iterator<Item = &String> {
+    let checks = server.real_servers.iter().flat_map(|real| &real.checks).filter_map(command);
+    let scripts = server.real_servers.iter().flat_map(|real| &real.notify_down);
+    scripts.chain(&server.quorum_down).map(|script| &script.command).chain(checks)
 }
 
 /// The notify settings of a unit's instances and of its sync group.
@@ -84,7 +93,7 @@ fn notify_scripts(config: &Config, director: &str) -> BTreeSet<(&'static str, St
     for own in config.units_at(director).iter().flat_map(|unit| notify_settings(unit, director)) {
         own.scripts().into_iter().for_each(|(setting, script)| add(setting, script.as_ref()));
     }
-    for server in config.virtual_servers.iter() {
+    for server in &config.virtual_servers {
         add("quorum_up", server.quorum_up.as_deref());
         add("quorum_down", server.quorum_down.as_deref());
         for real in &server.real_servers {
@@ -108,12 +117,6 @@ pub(super) fn add_notify_scripts(report: &mut Report, state: &State, inspections
                         "{script} changes mounts, which Leasehold's sandbox on {name} prevents"
                     ),
                     format!("add {LIFT_SANDBOX} there, and restart Leasehold"),
-                ));
-            }
-            if effects.stops_keepalived && matches!(setting, "notify_down" | "quorum_down") {
-                report.objections.push(ObjectionKind::NoFailover.because(
-                    format!("{script} stops keepalived on {name}, which will move no VIP"),
-                    "remove it from the cluster file, and let the instance track the service",
                 ));
             }
             hosts.entry(script).or_default().push(name.clone());

@@ -132,8 +132,8 @@ fn add_stop_scripts(report: &mut Report, state: &State, host: &str) {
                      again what that stops",
                     unit.name, stop.command
                 ),
-                "add a notify_master to the cluster file, or reload keepalived without notify_stop \
-                 and import its files again",
+                "add a notify_master to the cluster file, or reload keepalived without notify_stop, \
+                 run `leasehold migrate cancel`, and import its files again",
             ));
         }
     }

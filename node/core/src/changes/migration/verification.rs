@@ -18,6 +18,9 @@ use crate::placement::timers::SYSTEMCTL_WITHIN;
 const PORTS_MAX: usize = 256;
 const PORTS_NAMED: usize = 4;
 
+/// Where the ports begin that Linux chooses for a server, by default.
+const FIRST_RANDOM_PORT: u16 = 32768;
+
 /// How long the ports must answer. systemd may end a process just after keepalived has exited.
 const STEADY_FOR: Duration = Duration::from_secs(1);
 
@@ -208,13 +211,18 @@ pub(super) fn plan_verifications(
 #[must_use]
 pub fn ports_to_try(
     config: &Config,
+    director: &str,
     keepalived: &Keepalived,
     listeners: &[SocketAddr],
 ) -> BTreeSet<SocketAddr> {
     let own: BTreeSet<IpAddr> = keepalived.vips.iter().map(|(_, vip)| *vip).collect();
     let bound = listeners.iter().copied().filter(|socket| own.contains(&socket.ip()));
     let wildcards = listeners.iter().filter(|socket| socket.ip().is_unspecified());
-    let wildcards = BTreeSet::from_iter(wildcards.map(SocketAddr::port));
+    let mut wildcards = BTreeSet::from_iter(wildcards.map(SocketAddr::port));
+    if runs_master_script(config, director) {
+        // A restarted server may get another port, as the helpers of NFS do.
+        wildcards.retain(|port| *port < FIRST_RANDOM_PORT);
+    }
     let unbound =
         own.iter().flat_map(|vip| wildcards.iter().map(|port| SocketAddr::new(*vip, *port)));
     let servers = config.virtual_servers.iter().filter(|server| server.protocol == Protocol::Tcp);

@@ -52,7 +52,7 @@ pub(crate) async fn inspect(
     }
     let observe = || keepalived::observe(&config, &name, &addresses, keepalived::runs());
     let open_ports = match tries_ports {
-        true => verify::open_ports(&config, &observe().await?).await,
+        true => verify::open_ports(&config, &name, &observe().await?).await,
         false => BTreeSet::new(),
     };
     Ok(Inspection {

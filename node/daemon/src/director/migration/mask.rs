@@ -7,36 +7,46 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 
 use anyhow::{Context, ensure};
+use leasehold_node_core::placement::timers::SYSTEMCTL_WITHIN;
 
 use super::keepalived::{ask_systemctl, runs, systemctl};
 
 const UNITS: &str = "/etc/systemd/system";
 const MASK: &str = "/etc/systemd/system/keepalived.service";
 
-/// Contains the [time of the mask](mask_time), or nothing while that is unknown.
+/// Has the cluster's id, and in a second line the [time of the mask](mask_time) once that is known.
 const NOTE: &str = "/etc/systemd/system/keepalived.masked-by-leasehold";
 
 /// Fails while keepalived runs, because a masked unit loses its `KillMode=` and `ExecStop=`.
-pub(super) async fn mask() -> anyhow::Result<()> {
+pub(super) async fn mask(cluster: &str) -> anyhow::Result<()> {
     if ask_systemctl("is-enabled").await?.starts_with("masked") {
         return Ok(());
     }
     ensure!(!runs(), "it still runs");
     // The note comes first, so that no crash leaves a mask without it.
-    write_note("")?;
+    write_note(&format!("{cluster}\n"))?;
     let masked = systemctl("mask").await;
     match mask_time() {
-        Some(time) => write_note(&time)?,
+        Some(time) => write_note(&format!("{cluster}\n{time}\n"))?,
         None if masked.is_err() => remove_note()?,
         None => {}
     }
     masked
 }
 
+pub(super) fn is_of(cluster: &str) -> bool {
+    fs::read_to_string(NOTE).is_ok_and(|noted| noted.lines().next() == Some(cluster))
+}
+
 /// Returns whether there was a mask of Leasehold's.
 pub async fn unmask_keepalived() -> anyhow::Result<bool> {
     let Ok(noted) = fs::read_to_string(NOTE) else { return Ok(false) };
-    let is_ours = noted.is_empty() || mask_time() == Some(noted);
+    let is_ours = match noted.lines().nth(1) {
+        Some(time) => mask_time() == time.parse().ok(),
+        None => mask_time()
+            .zip(fs::metadata(NOTE).ok())
+            .is_none_or(|(time, note)| time.abs_diff(note.mtime()) <= SYSTEMCTL_WITHIN.as_secs()),
+    };
     if is_ours {
         systemctl("unmask").await.context("keepalived's unit is still masked")?;
     }
@@ -45,9 +55,9 @@ pub async fn unmask_keepalived() -> anyhow::Result<bool> {
 }
 
 /// When the mask was made, which tells it from a later mask. Backups keep only whole seconds.
-fn mask_time() -> Option<String> {
+fn mask_time() -> Option<i64> {
     let link = fs::symlink_metadata(MASK).ok().filter(fs::Metadata::is_symlink)?;
-    Some(format!("{}\n", link.mtime()))
+    Some(link.mtime())
 }
 
 fn write_note(text: &str) -> anyhow::Result<()> {

@@ -61,8 +61,8 @@ pub(crate) async fn run(inputs: Inputs) {
     while !states.borrow_and_update().has_start(node, thread.inputs.incarnation) {
         let Ok(()) = states.changed().await else { return };
     }
-    // A cluster without a migration leaves the mask alone, which may be another cluster's.
-    let mut may_have_mask = false;
+    // The mask may be that of another cluster on this host.
+    let mut may_have_mask = mask::is_of(&states.borrow().cluster.clone());
     loop {
         let state = states.borrow_and_update().clone();
         let is_done = state.migration_phase() == Some(&MigrationPhase::Done);

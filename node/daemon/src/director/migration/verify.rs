@@ -20,13 +20,22 @@ use super::{MigrationThread, mask};
 /// The pause between two rounds, and the wait for a port's answer.
 const INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) async fn open_ports(config: &Config, keepalived: &Keepalived) -> BTreeSet<SocketAddr> {
+pub(super) async fn open_ports(
+    config: &Config,
+    director: &str,
+    keepalived: &Keepalived,
+) -> BTreeSet<SocketAddr> {
     let listeners = connections::listeners().inspect_err(|error| {
         tracing::warn!(%error, "can't list the listening sockets, so the switch does not check their ports");
     });
     let tcp = listeners.into_iter().flatten().filter(|(protocol, _)| *protocol == Protocol::Tcp);
-    answering(&ports_to_try(config, keepalived, &Vec::from_iter(tcp.map(|(_, socket)| socket))))
-        .await
+    answering(&ports_to_try(
+        config,
+        director,
+        keepalived,
+        &Vec::from_iter(tcp.map(|(_, socket)| socket)),
+    ))
+    .await
 }
 
 async fn answering(ports: &BTreeSet<SocketAddr>) -> BTreeSet<SocketAddr> {
@@ -41,13 +50,14 @@ impl MigrationThread {
     pub(super) async fn verify(&mut self) {
         let node = self.inputs.raft.node();
         let masks = self.inputs.state.borrow().verification_of(node).is_some_and(|own| own.masks);
+        let cluster = self.inputs.state.borrow().cluster.clone();
         let (stop, progress) = (self.stop.take(), watch::Sender::new(Masking::Running));
         let mask = async {
             if let Some(stop) = stop {
                 // Whatever its result is, it must not come after the mask.
                 drop(stop.await);
             }
-            if masks { mask::mask().await } else { Ok(()) }
+            if masks { mask::mask(&cluster).await } else { Ok(()) }
         };
         let mask = async {
             progress.send_replace(match timeout(SYSTEMCTL_WITHIN, mask).await {

@@ -53,11 +53,28 @@ fn a_script_that_stopped_keepalived_needs_a_successor_that_moves_the_vip() {
 
 #[test]
 fn a_real_servers_script_that_stops_keepalived_is_an_objection() {
-    let pair = Pair::rehearsing(
+    let mut pair = Pair::rehearsing(
         "[[virtual_server]]\naddress = \"192.0.2.100:3306\"\n[[virtual_server.real_server]]\n\
          address = \"192.0.2.1:3306\"\nnotify_down = \"/bin/pkill keepalived\"\n",
     );
-    assert_eq!(pair.objections(), ["no-failover"; 2]);
+    assert_eq!(pair.objections(), ["no-failover"]);
+    pair.configure("");
+    assert_eq!(pair.objections(), ["no-failover"], "nothing has replaced it");
+    pair.configure(&tracking("/bin/a", 0));
+    assert_eq!(pair.objections(), [""; 0]);
+    pair.host(BACKUP).tracked = None;
+    assert_eq!(pair.objections(), ["no-failover"], "an earlier version reads no script");
+}
+
+#[test]
+fn a_notify_stop_that_a_failed_check_ran_needs_successors() {
+    let scripts = "notify_master = '/bin/up'\nnotify_stop = '/bin/down'\n";
+    let mut pair = Pair::rehearsing(&format!("{scripts}{}", tracking(STOPS, 0)));
+    let copy = format!("{scripts}{}", tracking("/bin/copy", 0));
+    pair.configure(&copy);
+    assert_eq!(pair.objections(), ["notify-stop"]);
+    pair.configure(&format!("notify_fault = '/bin/down'\nnotify_backup = '/bin/down'\n{copy}"));
+    assert_eq!(pair.objections(), [""; 0]);
 }
 
 #[test]

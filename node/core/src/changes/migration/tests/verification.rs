@@ -85,6 +85,7 @@ fn a_service_that_stays_down_fails_the_switch_in_bounded_time() {
         let failure = Report::of(&pair.state).failure.unwrap();
         assert!(failure.contains("script alive"), "{failure}");
         assert_eq!(failure.contains("192.0.2.100:80"), is_closed);
+        assert!(condition(&pair.state).unwrap().reason.contains(&failure));
         assert!(!pair.is_paused() && !keeps_mask(&pair.state));
     }
 }
@@ -110,11 +111,13 @@ fn beside_an_earlier_version_the_switch_keeps_its_format() {
 #[test]
 fn the_master_tries_its_listeners_and_the_backup_the_virtual_servers() {
     let pair = Pair::rehearsing(
-        "[[virtual_server]]\naddress = \"192.0.2.100:443\"\n\
+        "notify = '/bin/a'\n[[virtual_server]]\naddress = \"192.0.2.100:443\"\n\
          [[virtual_server.real_server]]\naddress = \"192.0.2.9:443\"\n",
     );
-    let listeners = ["[::]:22", "127.0.0.1:25", "192.0.2.100:80"].map(|text| text.parse().unwrap());
-    let ports = |node| ports_to_try(&pair.state.config, &pair.hosts[&node].keepalived, &listeners);
+    let listeners = ["[::]:22", "[::]:40000", "127.0.0.1:25", "192.0.2.100:80"]
+        .map(|text| text.parse().unwrap());
+    let ports =
+        |node| ports_to_try(&pair.state.config, "ds1", &pair.hosts[&node].keepalived, &listeners);
     assert_eq!(ports(MASTER), [(VIP, 22).into(), (VIP, 80).into()].into());
     assert_eq!(ports(BACKUP), [(VIP, 443).into()].into());
 }
