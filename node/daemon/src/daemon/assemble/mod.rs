@@ -116,13 +116,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     daemon.start_probes(parts.holder_probe)?;
     let store = directory.store();
     disk_space::watch(&store, report.clone())?;
-    let guarded = guard::Settings {
-        data_dir: directory.path().to_owned(),
-        daemon: i32::try_from(std::process::id()).context("converting the process ID")?,
-        pin_dir: daemon.pin_dir.clone(),
-        watchdog: parts.watchdog,
-        hung_after: guard::hung_after(&timing),
-    };
+    let guarded = daemon.guard_settings(directory.path().to_owned(), parts.watchdog)?;
     let (pipe, guard) = guard::pipe::spawn(node, &guarded)?;
     let (address, listeners) =
         address::spawn(directory, raft.clone(), dialer, parts.listeners, report.clone())?;
@@ -206,6 +200,20 @@ struct Daemon {
 }
 
 impl Daemon {
+    fn guard_settings(
+        &self,
+        data_dir: PathBuf,
+        watchdog: Option<PathBuf>,
+    ) -> anyhow::Result<guard::Settings> {
+        Ok(guard::Settings {
+            data_dir,
+            daemon: i32::try_from(std::process::id()).context("converting the process ID")?,
+            pin_dir: self.pin_dir.clone(),
+            watchdog,
+            hung_after: guard::hung_after(&self.timing),
+        })
+    }
+
     /// Also starts the task that looks for forks, which shares the sockets.
     fn to_voters(&self, address: &address::Handle) -> (ToVoters<Sockets>, VoterCalls) {
         let Self { channels, raft, dialer, .. } = self;
