@@ -20,7 +20,7 @@ const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
 /// Within the usual limits of a process's descriptors, and of a client's ports.
 const PER_PROCESS: usize = 10_000;
 
-const MOVES: usize = 3;
+const MOVES: usize = 5;
 const METERED: Duration = Duration::from_secs(40);
 const WATCHED: Duration = Duration::from_secs(6);
 

@@ -26,10 +26,11 @@ pub(super) struct Lists {
 }
 
 #[derive(Debug)]
-struct List {
-    connections: Vec<ClientConnection>,
+pub(super) struct List {
+    pub(super) connections: Vec<ClientConnection>,
     version: Version,
-    superseded_at: Option<BootNanos>,
+    /// Since when the VIP has had a holder other than the owner and this director.
+    pub(super) superseded_at: Option<BootNanos>,
 }
 
 impl Lists {
@@ -77,13 +78,13 @@ impl Lists {
         }
     }
 
-    /// Removes all lists of `vip`, and returns their connections, those of the newest list first.
-    pub(super) fn take_all(&mut self, vip: IpAddr) -> Vec<ClientConnection> {
+    /// Removes all lists of `vip`, and returns them, the newest first.
+    pub(super) fn take_all(&mut self, vip: IpAddr) -> Vec<List> {
         let owners = Vec::from_iter(self.totals.keys().copied());
         let mut lists =
             Vec::from_iter(owners.into_iter().filter_map(|owner| self.remove(vip, owner)));
         lists.sort_by_key(|list| Reverse(list.version));
-        lists.into_iter().flat_map(|list| list.connections).collect()
+        lists
     }
 
     pub(super) fn expire(

@@ -97,14 +97,19 @@ impl Tickles {
             }
         }
         for (vip, _) in self.served.iter().filter(|(vip, lease)| before.get(vip) != Some(lease)) {
-            self.rounds.add(self.lists.take_all(*vip), now);
+            for list in self.lists.take_all(*vip) {
+                match list.superseded_at {
+                    Some(_) => self.rounds.add_repeats(list.connections, now),
+                    None => self.rounds.add(list.connections, now),
+                }
+            }
         }
     }
 
     /// Forgets the lists that no later holder needs. Call it about once a second.
     pub fn handle_tick(&mut self, now: BootNanos) {
         let is_superseded = |vip, owner| match self.holders.get(&vip) {
-            Some(holder) => holder.is_some_and(|holder| holder != owner),
+            Some(holder) => holder.is_some_and(|holder| holder != owner && holder != self.node),
             None => true,
         };
         self.lists.expire(is_superseded, now);

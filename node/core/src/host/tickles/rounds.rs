@@ -34,6 +34,16 @@ impl Rounds {
         }
     }
 
+    /// For connections that an earlier holder has probably tickled. They neither delay nor displace
+    /// a first tickle.
+    pub(super) fn add_repeats(&mut self, connections: Vec<ClientConnection>, now: BootNanos) {
+        for connection in connections {
+            if self.queued.len() < CONNECTIONS_MAX && self.queued.insert(connection) {
+                self.queue(1, connection, now);
+            }
+        }
+    }
+
     /// Earlier rounds go first, so that no repeat delays another client's first tickle.
     pub(super) fn take_due(&mut self, now: BootNanos) -> Vec<ClientConnection> {
         let mut due = Vec::new();

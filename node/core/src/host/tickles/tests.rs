@@ -120,7 +120,7 @@ fn a_list_outlasts_any_outage_but_only_a_minute_of_another_holder() {
         director.grant(holder);
         director.run(ms);
         director.grant(Some(OWN));
-        assert_eq!(director.run(100), clients(0..kept), "{holder:?} for {ms} ms");
+        assert_eq!(director.run(590), clients(0..kept), "{holder:?} for {ms} ms");
     }
 }
 
@@ -154,6 +154,16 @@ fn the_rate_is_bounded_and_first_tickles_go_before_repeats() {
     director.run(2300);
     director.receive(80_000..80_001);
     assert_eq!(director.run(100)[&VIP].last(), clients(80_000..80_001)[&VIP].last());
+}
+
+#[test]
+fn the_list_of_an_earlier_move_does_not_crowd_out_the_last_holders() {
+    let mut director = Director::new(THIRD);
+    director.receive(0..70_000);
+    director.run(5000);
+    director.grant(Some(OWN));
+    director.tickles.handle_received(THIRD, clients(80_000..80_001), director.now);
+    assert!(director.run(100) == clients(80_000..80_001));
 }
 
 #[test]
