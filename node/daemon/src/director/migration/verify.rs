@@ -20,6 +20,10 @@ use super::{MigrationThread, mask};
 /// The pause between two rounds, and the wait for a port's answer.
 const INTERVAL: Duration = Duration::from_secs(1);
 
+/// Some real servers of a virtual server may have no way to reply to a director. So after one failed
+/// connection, a port counts as closed only if this many more fail.
+const FURTHER_TRIES: usize = 8;
+
 pub(super) async fn open_ports(
     config: &Config,
     director: &str,
@@ -43,6 +47,12 @@ async fn answering(ports: &BTreeSet<SocketAddr>) -> BTreeSet<SocketAddr> {
         timeout(INTERVAL, TcpStream::connect(port)).await.ok()?.ok().map(|_| port)
     });
     join_all(tries).await.into_iter().flatten().collect()
+}
+
+async fn closed(ports: &BTreeSet<SocketAddr>) -> BTreeSet<SocketAddr> {
+    let doubtful = ports - &answering(ports).await;
+    let answers = join_all((0..FURTHER_TRIES).map(|_| answering(&doubtful))).await;
+    &doubtful - &answers.into_iter().flatten().collect()
 }
 
 impl MigrationThread {
@@ -81,7 +91,7 @@ impl MigrationThread {
                 state.verification_of(node).map(|own| own.ports.clone()).unwrap_or_default();
             // Read first, so that the last round begins after the whole unit has stopped.
             let masking = masking.borrow().clone();
-            let closed_ports = &ports - &answering(&ports).await;
+            let closed_ports = closed(&ports).await;
             let (report, held) = (self.inputs.report.borrow().clone(), state.held_by(node));
             // A holder's conditions as a standby for other instances say nothing about its ports.
             let own = report.conditions.iter().filter(|(instance, _)| {
