@@ -12,7 +12,17 @@ pub(crate) const MAX_WIDTH: usize = 100;
 const GROUPS: [(&str, &[&str]); 8] = [
     (
         "Every day",
-        &["status", "explain", "events", "check", "diff", "reload", "rollback", "ok-to-stop"],
+        &[
+            "status",
+            "explain",
+            "events",
+            "edit",
+            "check",
+            "diff",
+            "reload",
+            "rollback",
+            "ok-to-stop",
+        ],
     ),
     ("Maintain", &["drain", "undrain", "move", "unpin", "pause", "resume", "silence", "wait"]),
     (

@@ -1,6 +1,7 @@
 //! The commands and their arguments. Their doc comments are the text of `--help` and of the manual
 //! pages; `examples.txt` adds the examples.
 
+mod cluster_file;
 mod config;
 pub(crate) mod edit_args;
 pub(crate) mod examples;
@@ -16,6 +17,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 
+pub(super) use cluster_file::*;
 pub(super) use config::*;
 pub(super) use members::*;
 pub(super) use node::*;
@@ -133,6 +135,11 @@ pub(super) enum Command {
     /// A cluster file also sets the timing and the quorum. What it leaves out stays as it is, and no
     /// member is removed.
     Apply(Apply),
+    /// Change the configuration in an editor.
+    ///
+    /// This brings this host's cluster file up to date, opens it in $VISUAL or $EDITOR, shows the
+    /// difference and the directors' try, and reloads. It also works on a director without a file.
+    Edit(EditFile),
     /// Apply this host's edited cluster file, after the directors have tried it.
     ///
     /// The file is refused if a VIP that it lists would go down, or if the cluster was changed in another

@@ -57,8 +57,11 @@ pub(crate) fn reload(target: &Target, args: &Reload) -> anyhow::Result<()> {
     );
     let call = |dry_run| {
         let answer = target.with_long_timeout().revising(dry_run).ask(async |mut client| {
-            let answer =
-                with_elapsed_time("reloading", client.reload(ReloadRequest { dry_run })).await;
+            let answer = with_elapsed_time(
+                "reloading",
+                client.reload(ReloadRequest { dry_run, ..Default::default() }),
+            )
+            .await;
             // With `systemctl reload`, the error goes to the journal.
             if out::is_stderr_read_by_caller() {
                 answer.map_err(RefusedFile::reveal_in)

@@ -14,7 +14,7 @@ use leasehold_proto::control::{ChangeMemberRequest, Done, StatusRequest};
 use leasehold_raft::identity::{Addresses, Directory, Identity, Moved, Token, check_address};
 use leasehold_raft::store;
 
-use super::setup;
+use super::init;
 use crate::args::Join;
 use crate::support::client::{CallError, Target};
 use crate::support::units::how_to_start;
@@ -64,7 +64,7 @@ pub(crate) fn rejoin(target: &Target, args: &Join, token: &Token) -> anyhow::Res
     }
     let accepts = is_member(&identity, &args.peer)?;
     if settings.addresses() == addresses && accepts != Some(false) {
-        return setup::print_existing(&settings, args.output).map(|()| true);
+        return init::print_existing(&settings, args.output).map(|()| true);
     }
     if settings.address() == addresses.public() || accepts != Some(true) {
         return Ok(false);

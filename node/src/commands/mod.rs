@@ -12,10 +12,12 @@ pub(crate) mod credentials;
 pub(crate) mod demo;
 pub(crate) mod doctor;
 pub(crate) mod edit;
+pub(crate) mod edit_file;
 pub(crate) mod events;
 pub(crate) mod explain;
 mod export_source;
 pub(crate) mod health;
+pub(crate) mod init;
 pub(crate) mod ipvs;
 pub(crate) mod leave;
 pub(crate) mod manual;
@@ -30,7 +32,6 @@ pub(crate) mod rejoin;
 pub(crate) mod revisions;
 pub(crate) mod rs;
 pub(crate) mod run;
-pub(crate) mod setup;
 pub(crate) mod show;
 pub(crate) mod static_pod;
 pub(crate) mod timing;
@@ -46,16 +47,17 @@ use crate::support::client;
 pub(crate) fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let target = client::Target::from(&arguments);
     let done = match arguments.command {
-        Command::Init(args) => setup::init(&arguments.data_dir, &args),
-        Command::Join(args) => setup::join(&target, &args),
+        Command::Init(args) => init::init(&arguments.data_dir, &args),
+        Command::Join(args) => init::join(&target, &args),
         Command::Run(_) if std::process::id() == 1 => {
             return first_process::supervise(&arguments.data_dir);
         }
         Command::Run(args) => run::run(arguments.data_dir, &args),
-        Command::Secret { command } => setup::secret(&command),
+        Command::Secret { command } => init::secret(&command),
         Command::Wait { timeout, output } => wait::wait(&target, timeout, output),
         Command::Check { file, output } => config::check(&target, file.as_ref(), output),
         Command::Reload(args) => cluster_file::reload(&target, &args),
+        Command::Edit(args) => edit_file::edit(&target, &args),
         Command::Confirm { revision, output } => revisions::confirm(&target, revision, output),
         Command::Quorum { kind, output } => members::quorum(&target, kind, output),
         Command::Guard(args) => run::guard(arguments.data_dir, &args),
