@@ -7,8 +7,9 @@ use leasehold_node_core::changes::migration::ObjectionKind;
 
 use super::Output;
 use super::edit_args::{
-    AddInstance, AddRealServer, AddVirtualServer, RmInstance, RmRealServer, RmVirtualServer,
-    SetGlobal, SetInstance, SetRealServer, SetVirtualServer,
+    AddEndpoint, AddInstance, AddRealServer, AddScript, AddVirtualServer, RmEndpoint, RmInstance,
+    RmRealServer, RmScript, RmVirtualServer, SetEndpoint, SetGlobal, SetInstance, SetRealServer,
+    SetScript, SetVirtualServer,
 };
 
 #[derive(Debug, Args)]
@@ -23,7 +24,8 @@ pub(crate) struct Apply {
     #[arg(long)]
     pub(crate) allow_empty: bool,
     /// Let the directors try the file first, and refuse it if a served VIP or pool that it still
-    /// lists would go down. On a terminal, the default is to ask.
+    /// lists would go down. A VIP or pool that the file lacks is still removed. On a terminal, the
+    /// default is to ask.
     #[arg(long)]
     pub(crate) keep_serving: bool,
     /// Roll the change back unless `leasehold confirm` follows within this time, from 1s to 24h.
@@ -38,6 +40,19 @@ pub(crate) struct Apply {
     /// Print JSON.
     #[arg(long)]
     pub(crate) json: bool,
+}
+
+// The options of `apply` that the editing commands and `rollback` have too. A doc comment here would
+// replace the description of those commands.
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct Safeguards {
+    /// Let the directors try the change first, and refuse it if a served VIP or pool that stays
+    /// configured would go down. On a terminal, the default is to ask.
+    #[arg(long)]
+    pub(crate) keep_serving: bool,
+    /// Roll the change back unless `leasehold confirm` follows within this time, from 1s to 24h.
+    #[arg(long, value_name = "DURATION", value_parser = super::duration)]
+    pub(crate) confirm_within: Option<std::time::Duration>,
 }
 
 #[derive(Debug, Args)]
@@ -161,6 +176,44 @@ pub(crate) enum Instance {
 }
 
 #[derive(Debug, Subcommand)]
+pub(crate) enum Script {
+    /// Add a script. An instance tracks it after `instance set NAME track_script+=SCRIPT`.
+    Add(AddScript),
+    /// Change settings of a script.
+    Set(SetScript),
+    /// Remove a script that nothing tracks.
+    #[command(visible_alias = "remove")]
+    Rm(RmScript),
+    /// List scripts, as arguments for `add`.
+    List {
+        /// List only this script.
+        name: Option<String>,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Endpoint {
+    /// Add an endpoint. An instance tracks it after `instance set NAME track_endpoint+=ENDPOINT`.
+    Add(AddEndpoint),
+    /// Change settings of an endpoint.
+    Set(SetEndpoint),
+    /// Remove an endpoint that nothing tracks.
+    #[command(visible_alias = "remove")]
+    Rm(RmEndpoint),
+    /// List endpoints, as arguments for `add`.
+    List {
+        /// List only this endpoint.
+        name: Option<String>,
+        /// Print JSON.
+        #[arg(long)]
+        json: bool,
+    },
+}
+
+#[derive(Debug, Subcommand)]
 pub(crate) enum Global {
     /// Change settings of `[global]`.
     Set(SetGlobal),
@@ -202,7 +255,7 @@ pub(crate) enum Rs {
         #[arg(required = true, num_args = 3..=5, value_names = ["VS", "RS", "N"])]
         words: Vec<String>,
         #[command(flatten)]
-        output: Output,
+        options: OverrideOptions,
     },
 }
 
@@ -214,6 +267,16 @@ pub(crate) struct Named {
     /// server (ADDRESS:PORT).
     #[arg(required = true, num_args = 2..=4, value_names = ["VS", "RS"])]
     pub(crate) words: Vec<String>,
+    #[command(flatten)]
+    pub(crate) options: OverrideOptions,
+}
+
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct OverrideOptions {
+    /// Refuse if the virtual server would go down, as without its last usable real server. On a
+    /// terminal, the default is to ask.
+    #[arg(long)]
+    pub(crate) keep_serving: bool,
     #[command(flatten)]
     pub(crate) output: Output,
 }

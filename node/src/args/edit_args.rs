@@ -1,4 +1,4 @@
-//! Parses the arguments of `vs`, `rs`, `instance` and `global`: the options that [`flags`] lists,
+//! Parses the arguments of the editing commands, such as `vs`: the options that [`flags`] lists,
 //! names, and `KEY=VALUE` settings.
 
 use std::marker::PhantomData;
@@ -8,7 +8,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, CommandFactory};
 use leasehold_node_config::edit::{Argument, Flag, Noun, Verb, flags};
 
-use crate::args::Arguments;
+use crate::args::{Arguments, Safeguards};
 
 /// A command that edits the configuration.
 pub(crate) trait Kind {
@@ -31,6 +31,7 @@ pub(crate) struct EditArgs<K> {
     pub(crate) json: bool,
     /// Allow removing the last instance.
     pub(crate) allow_empty: bool,
+    pub(crate) safeguards: Safeguards,
     kind: PhantomData<K>,
 }
 
@@ -60,13 +61,22 @@ kinds! {
     AddInstance = InstanceAdd(Instance, Add, ["instance", "add"], "NAME and KEY=VALUE");
     SetInstance = InstanceSet(Instance, Set, ["instance", "set"], "NAME and KEY=VALUE");
     RmInstance = InstanceRm(Instance, Rm, ["instance", "rm"], "NAME");
+    AddScript = ScriptAdd(Script, Add, ["script", "add"], "NAME and KEY=VALUE");
+    SetScript = ScriptSet(Script, Set, ["script", "set"], "NAME and KEY=VALUE");
+    RmScript = ScriptRm(Script, Rm, ["script", "rm"], "NAME");
+    AddEndpoint = EndpointAdd(Endpoint, Add, ["endpoint", "add"], "NAME and KEY=VALUE");
+    SetEndpoint = EndpointSet(Endpoint, Set, ["endpoint", "set"], "NAME and KEY=VALUE");
+    RmEndpoint = EndpointRm(Endpoint, Rm, ["endpoint", "rm"], "NAME");
     SetGlobal = GlobalSet(Global, Set, ["global", "set"], "KEY=VALUE");
 }
 
-const HELP: &str = "\
+const SERVERS_HELP: &str = "\
 VS is a virtual server as status shows it: ADDRESS:PORT[/udp|/sctp], fwmark N or group NAME.
 RS is a real server: ADDRESS[:PORT].
 
+";
+
+const KEYS_HELP: &str = "\
 KEY is a configuration key or a keepalived keyword. Use dots for nested keys, as in
 sorry_server.inhibit. KEY=VALUE sets the key, and KEY= unsets it. For a list, KEY+=VALUE adds an
 item and KEY-=VALUE removes an item. VALUE may be a TOML array or inline table.";
@@ -81,23 +91,32 @@ impl<K: Kind> clap::Args for EditArgs<K> {
         let switch = |id, long, help| Arg::new(id).long(long).help(help).action(ArgAction::SetTrue);
         let dry_run = switch("dry_run", "dry-run", "Show what would happen, and change nothing");
         // For `vs` and `rs`, `-m` is reserved: it means masquerading, as in ipvsadm.
-        let has_short = matches!(K::NOUN, Noun::Instance | Noun::Global);
+        let has_short = !is_about_servers::<K>();
         let message = Arg::new("message")
             .short(has_short.then_some('m'))
             .long("message")
             .value_name("TEXT")
             .help("The reason for the change, shown by `history`");
         let help = "Allow removing the last instance, which removes every VIP";
-        command
+        let notes = if is_about_servers::<K>() {
+            [SERVERS_HELP, KEYS_HELP].concat()
+        } else {
+            KEYS_HELP.to_owned()
+        };
+        let command = command
             .args(flags(K::NOUN, K::VERB).map(option))
             .args([words, dry_run, message, switch("json", "json", "Print JSON")])
-            .args(removes_instances::<K>().then(|| switch("allow_empty", "allow-empty", help)))
-            .after_help(HELP)
+            .args(removes_instances::<K>().then(|| switch("allow_empty", "allow-empty", help)));
+        Safeguards::augment_args(command).after_help(notes)
     }
 
     fn augment_args_for_update(command: clap::Command) -> clap::Command {
         Self::augment_args(command)
     }
+}
+
+fn is_about_servers<K: Kind>() -> bool {
+    matches!(K::NOUN, Noun::VirtualServer | Noun::RealServer)
 }
 
 fn removes_instances<K: Kind>() -> bool {
@@ -142,6 +161,7 @@ impl<K: Kind> clap::FromArgMatches for EditArgs<K> {
             json: matches.get_flag("json"),
             message: matches.get_one("message").cloned(),
             allow_empty: removes_instances::<K>() && matches.get_flag("allow_empty"),
+            safeguards: Safeguards::from_arg_matches(matches)?,
             kind: PhantomData,
         })
     }

@@ -8,6 +8,12 @@ use crate::support::sheet::{Sheet, Tone};
 /// The help wraps at this width, or at the terminal's width if that is smaller.
 pub(crate) const MAX_WIDTH: usize = 100;
 
+const FIRST_STEPS: &str = "  Watch failovers on this machine, and leave nothing behind:
+    leasehold demo
+  Serve a VIP from your own hosts:
+    leasehold setup HOST... --vip ADDRESS
+";
+
 /// Each heading with its commands, in the order of the help.
 const GROUPS: [(&str, &[&str]); 8] = [
     (
@@ -27,7 +33,10 @@ const GROUPS: [(&str, &[&str]); 8] = [
     ("Maintain", &["drain", "undrain", "move", "unpin", "pause", "resume", "silence", "wait"]),
     (
         "Configure",
-        &["apply", "confirm", "history", "export", "instance", "vs", "rs", "global", "timing"],
+        &[
+            "apply", "confirm", "history", "export", "instance", "vs", "rs", "script", "endpoint",
+            "global", "timing",
+        ],
     ),
     ("Monitor", &["health", "alert", "ipvs", "bfd"]),
     (
@@ -59,6 +68,7 @@ pub(crate) fn group_commands(command: Command) -> Command {
     let names = GROUPS.iter().flat_map(|(_, names)| *names);
     let name_width = names.map(|name| name.len()).max().unwrap_or(0);
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n\n".to_owned();
+    template += &format!("{header}First steps:{header:#}\n{FIRST_STEPS}\n");
     for (heading, names) in GROUPS {
         let mut sheet = Sheet::with_width(columns);
         for name in names {
@@ -94,7 +104,12 @@ mod tests {
     #[test]
     fn the_help_has_usage_groups_and_options() {
         let help = group_commands(Arguments::command()).render_help().to_string();
-        for part in ["Usage: leasehold", ">\n\nEvery day:\n  status       Show", "--data-dir"] {
+        for part in [
+            "Usage: leasehold",
+            ">\n\nFirst steps:",
+            "ADDRESS\n\nEvery day:\n  status       Show",
+            "--data-dir",
+        ] {
             assert!(help.contains(part), "{part:?} is missing from:\n{help}");
         }
         assert!(!help.contains("Commands:"), "{help}");

@@ -259,6 +259,16 @@ pub(super) enum Command {
         #[command(subcommand)]
         command: Instance,
     },
+    /// List, add, change and remove the scripts that instances track.
+    Script {
+        #[command(subcommand)]
+        command: Script,
+    },
+    /// List, add, change and remove the endpoints that instances track.
+    Endpoint {
+        #[command(subcommand)]
+        command: Endpoint,
+    },
     /// List and change the global settings.
     Global {
         #[command(subcommand)]

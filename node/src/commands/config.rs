@@ -108,16 +108,13 @@ pub(crate) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
         );
     }
     let has_settings = cluster.as_ref().is_some_and(|cluster| !cluster.settings.is_empty());
-    if has_settings || config.is_none() || args.confirm_within.is_some() {
+    if has_settings || config.is_none() {
         // This call fails on a daemon of an earlier version, which would ignore those parts.
         cluster_file::compare(target, 0)?;
     }
     let request = ApplyRequest {
         cluster_section: cluster.iter().map(|cluster| cluster.section.trim()).collect(),
-        confirm_within_ms: args
-            .confirm_within
-            .map(|time| time.as_millis().try_into())
-            .transpose()?,
+        confirm_within_ms: keep_serving::deadline_ms(target, args.confirm_within)?,
         if_revision: args.if_revision,
         dry_run: args.dry_run,
         message: args.message.clone(),
@@ -156,10 +153,7 @@ pub(crate) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
         drop(cluster_file::compare(target, answer.revision));
     }
     revisions::print_applied(&answer, name, args.dry_run, args.json)?;
-    if let Some(time) = args.confirm_within.filter(|_| answer.changed && !args.dry_run) {
-        let time = humantime::format_duration(time);
-        out::note(&format!("it is rolled back in {time}, unless you run `leasehold confirm`"));
-    }
+    keep_serving::note_deadline(args.confirm_within, &answer, args.dry_run);
     Ok(())
 }
 
@@ -210,8 +204,18 @@ fn send(target: &Target, request: ApplyRequest) -> anyhow::Result<ApplyResponse>
 
 /// Fetches the current configuration and its revision.
 pub(crate) fn fetch_current(target: &Target) -> anyhow::Result<(Config, u64)> {
-    let answer = fetch(target, false, None)?;
-    let (config, faults) = document::parse_toml("the current configuration", &answer.toml);
+    fetch_config(target, None)
+}
+
+/// Fetches the configuration of `revision`, by default the current one, and that revision's number.
+pub(crate) fn fetch_config(
+    target: &Target,
+    revision: Option<u64>,
+) -> anyhow::Result<(Config, u64)> {
+    let answer = fetch(target, false, revision)?;
+    let name = revision
+        .map_or("the current configuration".to_owned(), |number| format!("revision {number}"));
+    let (config, faults) = document::parse_toml(&name, &answer.toml);
     match (config, faults.iter().find(|fault| fault.is_error())) {
         (Some(config), None) => Ok((config, answer.revision)),
         (_, Some(fault)) => bail!("{fault}"),

@@ -1,9 +1,11 @@
-//! `vs`, `rs add|set|rm`, `instance` and `global`: each edit creates one revision.
+//! `vs`, `rs add|set|rm`, `instance`, `script`, `endpoint` and `global`: each edit creates one
+//! revision.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::bail;
-use leasehold_daemon::api::grpc::edit::{apply_edit, parse_edit, with_summary};
+use leasehold_daemon::api::grpc::edit::{UNKNOWN_COMMAND, apply_edit, parse_edit, with_summary};
 use leasehold_daemon::support::out;
 use leasehold_model::Config;
 use leasehold_node_config::edit::{Argument, Noun, list};
@@ -13,9 +15,9 @@ use tonic::Code;
 
 use super::config;
 use crate::args::edit_args::{EditArgs, Kind, exit_with_usage_error};
-use crate::args::{Global, Instance, Vs};
+use crate::args::{Endpoint, Global, Instance, Safeguards, Script, Vs};
 use crate::support::client::{CallError, Target, code_of};
-use crate::support::keep_serving;
+use crate::support::keep_serving::{self, Try, as_preflight, refusal_of_command, try_first};
 
 /// The maximum number of attempts when concurrent edits conflict. In each round, one of the writers
 /// succeeds.
@@ -49,17 +51,54 @@ pub(crate) fn instance(target: &Target, command: &Instance) -> anyhow::Result<()
         Instance::Rm(args) => edit(target, args),
         Instance::List { name, json } => {
             let (mut config, _) = config::fetch_current(target)?;
-            if let Some(name) = name {
-                let known: Vec<&str> = config.instances.keys().map(String::as_str).collect();
-                let known = known.join(", ");
-                config.instances.retain(|key, _| key == name);
-                if config.instances.is_empty() {
-                    bail!("no instance is called {name}; configured: {known}");
-                }
-            }
+            keep_only(&mut config.instances, "instance", name.as_ref())?;
             print_list(&config, Noun::Instance, json.then_some(&config.instances))
         }
     }
+}
+
+pub(crate) fn script(target: &Target, command: &Script) -> anyhow::Result<()> {
+    match command {
+        Script::Add(args) => edit(target, args),
+        Script::Set(args) => edit(target, args),
+        Script::Rm(args) => edit(target, args),
+        Script::List { name, json } => {
+            let (mut config, _) = config::fetch_current(target)?;
+            keep_only(&mut config.scripts, "script", name.as_ref())?;
+            print_list(&config, Noun::Script, json.then_some(&config.scripts))
+        }
+    }
+}
+
+pub(crate) fn endpoint(target: &Target, command: &Endpoint) -> anyhow::Result<()> {
+    match command {
+        Endpoint::Add(args) => edit(target, args),
+        Endpoint::Set(args) => edit(target, args),
+        Endpoint::Rm(args) => edit(target, args),
+        Endpoint::List { name, json } => {
+            let (mut config, _) = config::fetch_current(target)?;
+            keep_only(&mut config.endpoints, "endpoint", name.as_ref())?;
+            print_list(&config, Noun::Endpoint, json.then_some(&config.endpoints))
+        }
+    }
+}
+
+/// Narrows a list to the item `name`, if a name is given.
+fn keep_only<T>(
+    all: &mut BTreeMap<String, T>,
+    noun: &str,
+    name: Option<&String>,
+) -> anyhow::Result<()> {
+    let Some(name) = name else { return Ok(()) };
+    if !all.contains_key(name) {
+        let known = Vec::from_iter(all.keys().map(String::as_str)).join(", ");
+        bail!(
+            "no {noun} is called {name}; configured: {}",
+            if all.is_empty() { "none" } else { &known }
+        );
+    }
+    all.retain(|key, _| key == name);
+    Ok(())
 }
 
 pub(crate) fn global(target: &Target, command: &Global) -> anyhow::Result<()> {
@@ -105,25 +144,40 @@ pub(crate) fn edit<K: Kind>(target: &Target, args: &EditArgs<K>) -> anyhow::Resu
     if let Err(why) = parse_edit(&request) {
         exit_with_usage_error(&K::NAME, why.message());
     }
-    if !args.dry_run && keep_serving::can_ask() {
-        let dry_run = EditRequest { dry_run: true, preflight: true, ..request.clone() };
-        keep_serving::warn_and_ask(&send(target, &dry_run)?)?;
-    }
-    let answer = send(target, &request)?;
+    let Safeguards { keep_serving, confirm_within } = args.safeguards;
+    let how = Try { dry_run: args.dry_run, keep_serving, refusal: refusal_of_command };
+    let answer = if keep_serving || confirm_within.is_some() {
+        let confirm_within_ms = keep_serving::deadline_ms(target, confirm_within)?;
+        edit_locally(target, &request, |config, apply| {
+            let apply = ApplyRequest { confirm_within_ms, ..apply };
+            try_first(how, || config::submit(target, config, as_preflight(&apply)))?;
+            config::submit(target, config, apply)
+        })?
+    } else {
+        let preflight = EditRequest { dry_run: true, preflight: true, ..request.clone() };
+        try_first(how, || send(target, &preflight))?;
+        send(target, &request)?
+    };
     for line in answer.warnings.iter().chain(&answer.effects) {
         out::note(line);
     }
-    let message = outcome_message(args.dry_run, &answer);
-    if !args.json {
+    print_outcome(&answer, args.dry_run, args.json)?;
+    keep_serving::note_deadline(confirm_within, &answer, args.dry_run);
+    Ok(())
+}
+
+fn print_outcome(answer: &ApplyResponse, dry_run: bool, json: bool) -> anyhow::Result<()> {
+    let message = outcome_message(dry_run, answer);
+    if !json {
         return out::data(&message);
     }
     let ApplyResponse { revision, changed, warnings, effects, .. } = answer;
     let mut done = serde_json::json!({
         "message": message, "revision": revision, "changed": changed, "warnings": warnings,
-        "dry_run": args.dry_run,
+        "dry_run": dry_run,
     });
     if !effects.is_empty() {
-        done["effects"] = effects.into();
+        done["effects"] = effects.clone().into();
     }
     out::data(&done.to_string())
 }
@@ -131,27 +185,42 @@ pub(crate) fn edit<K: Kind>(target: &Target, args: &EditArgs<K>) -> anyhow::Resu
 fn send(target: &Target, request: &EditRequest) -> anyhow::Result<ApplyResponse> {
     let editing = target.revising(request.dry_run);
     let answer = match editing.ask(async |mut client| client.edit(request.clone()).await) {
-        Err(error) if code_of(&error) == Some(Code::Unimplemented) => edit_locally(target, request),
+        Err(error) if is_too_old(&error) => {
+            return edit_locally(target, request, |config, apply| {
+                config::submit(target, config, apply)
+            });
+        }
         answer => answer,
     };
     answer.map_err(print_all_but_last)
 }
 
-/// The fallback for a leader of version 0.1.0, which lacks the `Edit` call: fetches the
-/// configuration, edits it locally, and applies it.
-fn edit_locally(target: &Target, request: &EditRequest) -> anyhow::Result<ApplyResponse> {
+/// Whether the leader lacks the `Edit` call, or this editing command.
+fn is_too_old(error: &anyhow::Error) -> bool {
+    code_of(error) == Some(Code::Unimplemented) || error.to_string().starts_with(UNKNOWN_COMMAND)
+}
+
+/// Fetches the configuration, edits it here, and gives the result to `submit`. This serves the
+/// options that only `Apply` has, and leaders of earlier versions.
+fn edit_locally(
+    target: &Target,
+    request: &EditRequest,
+    submit: impl Fn(&Config, ApplyRequest) -> anyhow::Result<ApplyResponse>,
+) -> anyhow::Result<ApplyResponse> {
     for _ in 0..TRIES {
         let (before, revision) = fetch_current(target)?;
-        let edited = apply_edit(request, &before).map_err(CallError)?;
+        let edited = apply_edit(request, &before)
+            .map_err(|status| print_all_but_last(CallError(status).into()))?;
         let request = ApplyRequest {
             if_revision: Some(revision),
             dry_run: request.dry_run,
+            preflight: request.preflight,
             message: request.message.clone().unwrap_or_else(|| edited.done.clone()),
             // The edit above has already checked `--allow-empty`.
             allow_empty: true,
             ..ApplyRequest::default()
         };
-        match config::submit(target, &edited.config, request) {
+        match submit(&edited.config, request) {
             Ok(answer) => return Ok(with_summary(answer, edited)),
             Err(error) if is_refused(&error) => {
                 if fetch_current(target)?.1 == revision {

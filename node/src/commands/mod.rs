@@ -79,6 +79,8 @@ pub(crate) fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Rs { command } => rs::rs(&target, &command),
         Command::Vs { command } => edit::vs(&target, &command),
         Command::Instance { command } => edit::instance(&target, &command),
+        Command::Script { command } => edit::script(&target, &command),
+        Command::Endpoint { command } => edit::endpoint(&target, &command),
         Command::Global { command } => edit::global(&target, &command),
         Command::Recover(args) => recover::recover(&arguments.data_dir, &args),
         #[cfg(feature = "demo")]

@@ -9,18 +9,18 @@ use leasehold_daemon::support::out;
 use leasehold_daemon::support::utc::utc;
 use leasehold_proto::control::watch_response::What;
 use leasehold_proto::control::{
-    self, ApplyResponse, Changed, ConfirmRequest, ExportResponse, HistoryRequest, RollbackRequest,
-    WatchRequest, changed,
+    self, ApplyRequest, ApplyResponse, Changed, ConfirmRequest, ExportResponse, HistoryRequest,
+    RollbackRequest, WatchRequest, changed,
 };
 use serde_json::{Value, json};
 use similar::TextDiff;
 
-use super::cluster_file;
 use super::members::request_change;
 use super::show::align;
-use crate::args::Output;
+use super::{cluster_file, config};
+use crate::args::{Output, Safeguards};
 use crate::support::client::{Target, if_too_old};
-use crate::support::keep_serving;
+use crate::support::keep_serving::{self, Try, refusal_of_command, try_first};
 use crate::support::progress::with_replication_progress;
 
 /// The time limit for computing a diff. When it is reached, the diff is less precise.
@@ -77,6 +77,8 @@ pub(crate) struct Rollback {
     /// Accept a revision without instances, which removes every VIP.
     #[arg(long)]
     allow_empty: bool,
+    #[command(flatten)]
+    safeguards: Safeguards,
     /// Print JSON.
     #[arg(long)]
     json: bool,
@@ -143,7 +145,7 @@ pub(crate) fn diff(target: &Target, args: &Diff) -> anyhow::Result<()> {
     if args.a.is_none() {
         return cluster_file::diff(target, args.file.as_ref(), args.local);
     }
-    let fetch = |revision| super::config::fetch(target, args.local, revision);
+    let fetch = |revision| config::fetch(target, args.local, revision);
     out::text(&unified(&fetch(args.a)?, &fetch(args.b)?))
 }
 
@@ -184,6 +186,9 @@ pub(crate) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
             let request = HistoryRequest { local: false, limit: 2 };
             let history = target.ask(async |mut client| client.history(request).await)?;
             let (current, previous) = current_and_previous(&history.revisions)?;
+            if args.if_revision.is_none() {
+                refuse_second_rollback(&history.revisions[0], previous)?;
+            }
             if !dry_run && !args.json {
                 out::note(&format!("rolling back from revision {current} to revision {previous}"));
             }
@@ -206,19 +211,49 @@ pub(crate) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
             with_replication_progress(client.clone(), client.rollback(request)).await
         })
     };
-    // A rollback is often a repair, so a failed dry run does not stop it.
-    if !dry_run
-        && keep_serving::can_ask()
-        && let Ok(planned) =
-            send(RollbackRequest { dry_run: true, preflight: true, ..request.clone() })
-    {
-        keep_serving::warn_and_ask(&planned)?;
-        request.if_revision = Some(planned.revision);
-    }
-    let answer = send(request)?;
+    let Safeguards { keep_serving, confirm_within } = args.safeguards;
+    let confirm_within_ms = keep_serving::deadline_ms(target, confirm_within)?;
+    let how = Try { dry_run, keep_serving, refusal: refusal_of_command };
+    let preflight = RollbackRequest { dry_run: true, preflight: true, ..request.clone() };
+    let tried = try_first(how, || match send(preflight) {
+        // A rollback is often a repair, so a failed dry run does not stop it unless that is asked.
+        Err(_) if !keep_serving => Ok(ApplyResponse::default()),
+        planned => planned,
+    })?;
+    request.if_revision = tried.or(if_revision);
+    let answer = if confirm_within_ms.is_some() {
+        // Only `Apply` has a deadline. The dry run makes the checks that are a rollback's own.
+        let planned = send(RollbackRequest { dry_run: true, ..request.clone() })?;
+        let message = Some(request.message).filter(|message| !message.is_empty());
+        let apply = ApplyRequest {
+            if_revision: Some(planned.revision),
+            message: message.unwrap_or_else(|| format!("rollback to revision {revision}")),
+            dry_run,
+            allow_empty,
+            confirm_within_ms,
+            ..ApplyRequest::default()
+        };
+        config::submit(target, &config::fetch_config(target, Some(revision))?.0, apply)?
+    } else {
+        send(request)?
+    };
     print_applied(&answer, &format!("revision {revision}"), args.dry_run, args.json)?;
     if answer.changed && !dry_run && !args.json {
         cluster_file::note_rollback(target);
+    }
+    keep_serving::note_deadline(confirm_within, &answer, dry_run);
+    Ok(())
+}
+
+/// The revision before a rollback is the bad one. Only its message marks a revision as a rollback.
+fn refuse_second_rollback(current: &control::Revision, previous: u64) -> anyhow::Result<()> {
+    let first_word = current.message.split([' ', ':']).next().unwrap_or_default();
+    if first_word.eq_ignore_ascii_case("rollback") {
+        bail!(
+            "revision {} is itself a rollback, and undoing it would bring revision {previous} back; \
+             choose a revision from `leasehold history`, and run `leasehold rollback REVISION`",
+            current.number
+        );
     }
     Ok(())
 }
@@ -355,6 +390,17 @@ mod tests {
         let global = changed::Item { kind: "global".to_owned(), ..item(0) };
         let global = changed::Item { name: String::new(), ..global };
         assert_eq!(summary(&Changed { items: vec![global] }), "~global");
+    }
+
+    #[test]
+    fn a_rollback_is_not_undone_without_a_number() {
+        for message in
+            ["rollback to revision 5", "rollback: revision 9 was not confirmed within 1m"]
+        {
+            let error = refuse_second_rollback(&revision(17, message), 9).unwrap_err();
+            assert!(error.to_string().contains("would bring revision 9 back"), "{error}");
+        }
+        assert!(refuse_second_rollback(&revision(17, "reload on ds1"), 9).is_ok());
     }
 
     #[test]

@@ -1,27 +1,29 @@
 //! `leasehold rs`: dispatches the subcommands, and sets overrides of real servers.
 
+use anyhow::bail;
 use leasehold_proto::control::OverrideRealServerRequest;
 use leasehold_proto::control::override_real_server_request::Word;
+use tonic::Code;
 
 use super::edit;
 use super::members;
 use super::show;
-use crate::args::Rs;
-use crate::args::edit_args;
-use crate::support::client::Target;
+use crate::args::{OverrideOptions, Rs, edit_args};
+use crate::support::client::{Target, code_of};
+use crate::support::keep_serving::{ask_about, can_ask, refusal_of_command};
 
 pub(crate) fn rs(target: &Target, command: &Rs) -> anyhow::Result<()> {
-    let (words, word, weight, output) = match command {
+    let (words, word, weight, options) = match command {
         Rs::Add(args) => return edit::edit(target, args),
         Rs::Set(args) => return edit::edit(target, args),
         Rs::Rm(args) => return edit::edit(target, args),
         Rs::List { name, json } => return show::real_servers(target, &name.join(" "), *json),
-        Rs::Drain(named) => (&named.words[..], Word::Drain, 0, named.output),
-        Rs::Disable(named) => (&named.words[..], Word::Disable, 0, named.output),
-        Rs::Enable(named) => (&named.words[..], Word::Enable, 0, named.output),
-        Rs::Weight { words, output } => {
+        Rs::Drain(named) => (&named.words[..], Word::Drain, 0, named.options),
+        Rs::Disable(named) => (&named.words[..], Word::Disable, 0, named.options),
+        Rs::Enable(named) => (&named.words[..], Word::Enable, 0, named.options),
+        Rs::Weight { words, options } => {
             let (names, weight) = split_last_argument(words);
-            (names, Word::Weight, weight_of(weight), *output)
+            (names, Word::Weight, weight_of(weight), *options)
         }
     };
     let (virtual_server, real_server) = split_last_argument(words);
@@ -32,7 +34,37 @@ pub(crate) fn rs(target: &Target, command: &Rs) -> anyhow::Result<()> {
         weight: weight.into(),
         author: String::new(),
     };
-    members::request_change(target, "asking the leader", output, async |mut client| {
+    set_override(target, request, options)
+}
+
+/// With `--keep-serving` or on a terminal, first uses the call that refuses an outage.
+fn set_override(
+    target: &Target,
+    request: OverrideRealServerRequest,
+    OverrideOptions { keep_serving, output }: OverrideOptions,
+) -> anyhow::Result<()> {
+    const DOING: &str = "asking the leader";
+    if keep_serving || can_ask() {
+        let Err(error) = members::request_change(target, DOING, output, async |mut client| {
+            client.override_keeping_service(request.clone()).await
+        }) else {
+            return Ok(());
+        };
+        let is_outage = code_of(&error) == Some(Code::FailedPrecondition)
+            && error.to_string().contains("would go down");
+        let is_too_old = code_of(&error) == Some(Code::Unimplemented);
+        match (is_outage, is_too_old, keep_serving) {
+            (true, _, true) => bail!(refusal_of_command(&[error.to_string()])),
+            (true, _, false) => ask_about(&[error.to_string()])?,
+            (_, true, true) => bail!(
+                "this member or the leader runs an earlier version, which lacks --keep-serving for \
+                 overrides; nothing was changed; upgrade it first"
+            ),
+            (_, true, false) => {}
+            (false, false, _) => return Err(error),
+        }
+    }
+    members::request_change(target, DOING, output, async |mut client| {
         client.override_real_server(request).await
     })
 }

@@ -90,7 +90,7 @@ pub(super) fn other_command_hint(noun: Noun, word: &str) -> Option<&'static str>
         (Noun::Instance, "router_id") => {
             Some("this is a global setting; use `leasehold global set router_id.DIRECTOR=ID`")
         }
-        (Noun::VirtualServer | Noun::RealServer | Noun::Instance | Noun::Global, _) => None,
+        (_, _) => None,
     }
 }
 

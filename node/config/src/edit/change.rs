@@ -7,6 +7,7 @@ use super::blame::EditValidator;
 use super::put::put;
 use super::render::Rendered;
 use super::schema::{self, Table};
+use super::section::Section;
 use super::tree::{self, Node, Value};
 use super::{Edit, Edited, Names, Refused, Verb, name};
 use crate::document::{self, Reading};
@@ -17,7 +18,7 @@ use crate::servers::{ParsedName, find, virtual_server_named};
 pub(super) enum Part<'a> {
     /// The index of the virtual server, or `None` for a new one.
     Server(Option<usize>),
-    Instance(&'a str),
+    Section(Section, &'a str),
     Global,
 }
 
@@ -34,7 +35,7 @@ fn change_in_isolation(edit: &Edit, config: &Config) -> Option<Edited> {
         Names::Server { server, .. } if config.groups.is_empty() => {
             ParsedName::of(server.trim()).key()
         }
-        Names::Server { .. } | Names::Instance { .. } | Names::Global => return None,
+        Names::Server { .. } | Names::Section { .. } | Names::Global => return None,
     };
     let mut before = config.excerpt([&key]);
     // Keep only the tracked files that this excerpt uses. The other files would get a false
@@ -66,8 +67,8 @@ fn change_whole(edit: &Edit, config: &Config) -> Result<Edited, Refused> {
         Names::Real { server, real, argument_index } => {
             change_real(edit, config, server, real, *argument_index)
         }
-        Names::Instance { name, argument_index } => {
-            change_instance(edit, config, name, *argument_index)
+        Names::Section { section, name, argument_index } => {
+            change_section(edit, config, *section, name, *argument_index)
         }
         Names::Global => {
             let global = Config { global: config.global.clone(), ..Config::default() };
@@ -106,9 +107,9 @@ impl Edit {
                 let list = Node::new(Value::List(vec![tree.clone()]));
                 Rendered::of("virtual_server", &list)
             }
-            Part::Instance(name) => {
+            Part::Section(section, name) => {
                 let named = Value::Table([(name.to_owned(), tree.clone())].into());
-                Rendered::of("instance", &Node::new(named))
+                Rendered::of(section.key(), &Node::new(named))
             }
             Part::Global => Rendered::of("global", tree),
         };
@@ -216,41 +217,55 @@ fn change_real(
     edit.read(config, Part::Server(Some(at)), &tree, done)
 }
 
-fn change_instance(
+fn change_section(
     edit: &Edit,
     config: &Config,
+    section: Section,
     name: &str,
     argument_index: usize,
 ) -> Result<Edited, Refused> {
-    let there = config.instances.get(name);
-    let (mut tree, done) = match (edit.verb, there) {
-        (Verb::Add, Some(_)) => {
-            let why = format!("{name} already exists; use `leasehold instance set` to change it");
+    let (key, known) = (section.key(), section.names(config));
+    let (mut tree, done) = match (edit.verb, known.contains(&name)) {
+        (Verb::Add, true) => {
+            let why = format!("{name} already exists; use `leasehold {key} set` to change it");
             return Err(Refused(vec![why]));
         }
-        (Verb::Add, None) => (Node::empty(), "added"),
-        (Verb::Set | Verb::Rm, None) => {
-            let known: Vec<&str> = config.instances.keys().map(String::as_str).collect();
+        (Verb::Add, false) => (Node::empty(), "added"),
+        (Verb::Set | Verb::Rm, false) => {
             let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
-            let why = format!("no instance is called {name}; known instances: {known}");
-            return Err(Refused(vec![why]));
+            return Err(Refused(vec![format!("no {key} is called {name}; known {key}s: {known}")]));
         }
-        (Verb::Rm, Some(_)) => {
+        (Verb::Rm, true) => {
+            if let Some(why) = section.refusal_while_tracked(name, config) {
+                return Err(Refused(vec![why]));
+            }
             let mut now = config.clone();
-            now.instances.remove(name);
+            section.copy(name, &Config::default(), &mut now);
             return edit.validate_removal(config, now, format!("{name} is removed"));
         }
-        (Verb::Set, Some(instance)) => {
-            let instances = [(name.to_owned(), instance.clone())].into();
-            let alone = Config { instances, ..Config::default() };
-            let own = part(&alone, "instance")?.get(name).cloned();
-            (own.unwrap_or_else(Node::empty), "changed")
-        }
+        (Verb::Set, true) => (section_tree(config, section, name)?, "changed"),
     };
     tree.argument_index = Some(argument_index);
-    edit.put(&mut tree, &schema::INSTANCE)?;
-    infer_interface(&mut tree);
-    edit.read(config, Part::Instance(name), &tree, format!("{name} is {done}"))
+    edit.put(&mut tree, section.table())?;
+    if section == Section::Instance {
+        infer_interface(&mut tree);
+    }
+    let done = format!("{name} is {done}");
+    let mut edited = edit.read(config, Part::Section(section, name), &tree, done)?;
+    // A new script or endpoint is always unused, so say how to use it.
+    let unused = edited.warnings.iter_mut().find(|line| line.ends_with("nothing tracks it"));
+    if let Some(warning) = unused.filter(|_| section != Section::Instance) {
+        *warning = format!(
+            "nothing tracks {name} yet; run `leasehold instance set INSTANCE track_{key}+={name}`"
+        );
+    }
+    Ok(edited)
+}
+
+pub(super) fn section_tree(config: &Config, section: Section, name: &str) -> Result<Node, Refused> {
+    let mut alone = Config::default();
+    section.copy(name, config, &mut alone);
+    Ok(part(&alone, section.key())?.get(name).cloned().unwrap_or_else(Node::empty))
 }
 
 /// If the instance has no interface, takes it from the first VIP's `@eth0`. Also drops a new VIP's
@@ -324,9 +339,9 @@ fn spliced(config: &Config, part: Part<'_>, reading: &mut Reading) -> (Config, V
             reading.places.reorder("virtual_server", &order);
             (now, vec!["virtual_server".to_owned(), at.to_string()])
         }
-        Part::Instance(name) => {
-            now.instances.extend(std::mem::take(&mut reading.config.instances));
-            (now, vec!["instance".to_owned(), name.to_owned()])
+        Part::Section(section, name) => {
+            section.copy(name, &reading.config, &mut now);
+            (now, vec![section.key().to_owned(), name.to_owned()])
         }
         Part::Global => {
             now.global = std::mem::take(&mut reading.config.global);

@@ -137,7 +137,7 @@ pub fn flags(noun: Noun, verb: Verb) -> impl Iterator<Item = &'static Flag> {
         (Noun::RealServer, Verb::Rm) => NAMED_REAL,
         (Noun::RealServer, Verb::Add | Verb::Set) => REAL_SERVER,
         (Noun::Instance, Verb::Add | Verb::Set) => OF_INSTANCE,
-        (Noun::Instance, Verb::Rm) | (Noun::Global, _) => &[],
+        (Noun::Instance, Verb::Rm) | (Noun::Script | Noun::Endpoint | Noun::Global, _) => &[],
     };
     all.iter().copied().flatten()
 }

@@ -2,13 +2,14 @@
 
 use leasehold_model::{Config, VirtualServer};
 
-use super::change::{part, server_tree};
+use super::change::{part, section_tree, server_tree};
 use super::render::inline;
 use super::schema::{self, Kind, Plain, Short, Table};
+use super::section::Section;
 use super::tree::{Node, Value};
 use super::{Noun, value};
 
-/// A virtual server, a real server or an instance.
+/// A virtual server, a real server, an instance, a script or an endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listed {
     /// As it is typed in a shell.
@@ -26,17 +27,9 @@ pub fn list(config: &Config, noun: Noun) -> Vec<Listed> {
         Noun::VirtualServer | Noun::RealServer => {
             config.virtual_servers.iter().map(server).collect()
         }
-        Noun::Instance => {
-            let alone = Config { instances: config.instances.clone(), ..Config::default() };
-            let all = part(&alone, "instance");
-            let Ok(Value::Table(all)) = all.map(|node| node.value) else { return Vec::new() };
-            let listed = all.into_iter().map(|(name, node)| Listed {
-                name: shell_word(&name),
-                arguments: parts("", &schema::INSTANCE, &node, &[]),
-                real_servers: Vec::new(),
-            });
-            listed.collect()
-        }
+        Noun::Instance => sections(config, Section::Instance),
+        Noun::Script => sections(config, Section::Script),
+        Noun::Endpoint => sections(config, Section::Endpoint),
         Noun::Global => {
             let alone = Config { global: config.global.clone(), ..Config::default() };
             let node = part(&alone, "global").unwrap_or_else(|_| Node::empty());
@@ -44,6 +37,15 @@ pub fn list(config: &Config, noun: Noun) -> Vec<Listed> {
             vec![Listed { name: "global".to_owned(), arguments, real_servers: Vec::new() }]
         }
     }
+}
+
+fn sections(config: &Config, section: Section) -> Vec<Listed> {
+    let listed = |name| {
+        let node = section_tree(config, section, name).unwrap_or_else(|_| Node::empty());
+        let arguments = parts("", section.table(), &node, &[]);
+        Listed { name: shell_word(name), arguments, real_servers: Vec::new() }
+    };
+    section.names(config).into_iter().map(listed).collect()
 }
 
 fn server(virtual_server: &VirtualServer) -> Listed {

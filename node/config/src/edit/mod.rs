@@ -1,4 +1,5 @@
-//! Commands that change a virtual server, a real server, an instance or `[global]`.
+//! Commands that change a virtual server, a real server, an instance, a tracked script or
+//! endpoint, or `[global]`.
 //!
 //! The change is made in TOML, and then read and validated like a file. A command therefore accepts
 //! nothing that a file would not. Each error names the argument that caused it.
@@ -12,6 +13,7 @@ mod name;
 mod put;
 mod render;
 mod schema;
+mod section;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -26,6 +28,7 @@ pub use list::{Listed, list};
 pub use words::Argument;
 
 use put::Assignment;
+use section::Section;
 
 /// The kind of object that a command edits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +36,8 @@ pub enum Noun {
     VirtualServer,
     RealServer,
     Instance,
+    Script,
+    Endpoint,
     Global,
 }
 
@@ -58,7 +63,7 @@ pub struct Edit {
 enum Names {
     Server { server: String, argument_index: usize },
     Real { server: String, real: String, argument_index: usize },
-    Instance { name: String, argument_index: usize },
+    Section { section: Section, name: String, argument_index: usize },
     Global,
 }
 

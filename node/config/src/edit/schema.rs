@@ -10,6 +10,8 @@ use crate::document::codec::{self, Shape};
 pub(super) static SERVER: LazyLock<Table> = LazyLock::new(|| Table::at("virtual_server"));
 pub(super) static REAL: LazyLock<Table> = LazyLock::new(|| Table::at("virtual_server.real_server"));
 pub(super) static INSTANCE: LazyLock<Table> = LazyLock::new(|| Table::at("instance"));
+pub(super) static SCRIPT: LazyLock<Table> = LazyLock::new(|| Table::at("script"));
+pub(super) static ENDPOINT: LazyLock<Table> = LazyLock::new(|| Table::at("endpoint"));
 pub(super) static GLOBAL: LazyLock<Table> = LazyLock::new(|| Table::at("global"));
 
 #[derive(Debug)]

@@ -4,6 +4,7 @@ use super::alias::{self, Change};
 use super::flags::{FlagAction, flags};
 use super::put::{Assignment, Op};
 use super::schema::{self, Kind, Table};
+use super::section::Section;
 use super::{Edit, Names, Noun, Usage, Verb};
 use crate::document::spelling;
 
@@ -21,6 +22,8 @@ pub(super) fn table(noun: Noun) -> &'static Table {
         Noun::VirtualServer => &schema::SERVER,
         Noun::RealServer => &schema::REAL,
         Noun::Instance => &schema::INSTANCE,
+        Noun::Script => &schema::SCRIPT,
+        Noun::Endpoint => &schema::ENDPOINT,
         Noun::Global => &schema::GLOBAL,
     }
 }
@@ -242,16 +245,9 @@ impl Parser {
                 }
                 None => Ok(Names::Global),
             },
-            Noun::Instance => match plain.as_slice() {
-                [(name, index)] => {
-                    Ok(Names::Instance { name: name.clone(), argument_index: *index })
-                }
-                [] => Err(Usage("the name of the instance is missing".to_owned())),
-                [_, (second, _), ..] => Err(Usage(format!(
-                    "unexpected argument {second}; give one instance name, and settings as \
-                     KEY=VALUE"
-                ))),
-            },
+            Noun::Instance => section_named(Section::Instance, &plain),
+            Noun::Script => section_named(Section::Script, &plain),
+            Noun::Endpoint => section_named(Section::Endpoint, &plain),
             Noun::VirtualServer => {
                 let (server, argument_index) = self.server_named(plain)?;
                 Ok(Names::Server { server, argument_index })
@@ -284,6 +280,19 @@ impl Parser {
                 if self.noun == Noun::RealServer { " before the real server" } else { "" }
             ))),
         }
+    }
+}
+
+fn section_named(section: Section, plain: &[Name]) -> Result<Names, Usage> {
+    let key = section.key();
+    match plain {
+        [(name, index)] => {
+            Ok(Names::Section { section, name: name.clone(), argument_index: *index })
+        }
+        [] => Err(Usage(format!("the name of the {key} is missing"))),
+        [_, (second, _), ..] => Err(Usage(format!(
+            "unexpected argument {second}; give one {key} name, and settings as KEY=VALUE"
+        ))),
     }
 }
 

@@ -3,6 +3,7 @@
 mod bad;
 mod good;
 mod listing;
+mod tracking;
 
 use leasehold_model::Config;
 
@@ -39,6 +40,8 @@ fn read(line: &str) -> (Noun, Verb, Vec<Argument>) {
         "vs" => Noun::VirtualServer,
         "rs" => Noun::RealServer,
         "instance" => Noun::Instance,
+        "script" => Noun::Script,
+        "endpoint" => Noun::Endpoint,
         "global" => Noun::Global,
         other => panic!("{other}"),
     };

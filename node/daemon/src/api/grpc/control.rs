@@ -182,6 +182,15 @@ impl Control for ControlService {
         self.set_override(OverrideRealServerRequest { author, ..request.into_inner() }).await
     }
 
+    async fn override_keeping_service(
+        &self,
+        request: Request<OverrideRealServerRequest>,
+    ) -> Reply<Done> {
+        let author = self.authors.of(&request, &request.get_ref().author).await?;
+        let request = OverrideRealServerRequest { author, ..request.into_inner() };
+        self.set_override_if_serving(request).await
+    }
+
     async fn pause(&self, request: Request<PauseRequest>) -> Reply<Done> {
         let author = self.authors.of(&request, "").await?;
         self.set_pause(request.into_inner(), &author).await

@@ -20,7 +20,7 @@ mod wait;
 pub use config::checks::backends;
 pub use config::edit;
 pub use config::history::export;
-pub use config::plan::refusal;
+pub use config::plan::{refusal, refusal_with};
 pub use transport::serve;
 
 type Reply<T> = tonic::Result<tonic::Response<T>>;

@@ -11,6 +11,9 @@ use super::{ConfigService, validate};
 use crate::api::errors::{invalid, refuse_if};
 use crate::api::grpc::forwarding::reply;
 
+/// How every version begins its refusal of a command that it lacks.
+pub const UNKNOWN_COMMAND: &str = "unknown editing command";
+
 impl ConfigService {
     pub(crate) async fn try_edit(&self, request: &EditRequest) -> Attempt {
         if let Some(mut leader) = self.forwarder.leader().await? {
@@ -64,7 +67,7 @@ pub fn parse_edit(request: &EditRequest) -> Result<Edit, Status> {
     let (noun, verb) = request.command.split_once(' ').unwrap_or_default();
     let unknown = || {
         Status::invalid_argument(format!(
-            "unknown editing command {:?}; expected a command such as \"rs set\"",
+            "{UNKNOWN_COMMAND} {:?}; expected a command such as \"rs set\"",
             request.command
         ))
     };
@@ -72,6 +75,8 @@ pub fn parse_edit(request: &EditRequest) -> Result<Edit, Status> {
         "vs" => Noun::VirtualServer,
         "rs" => Noun::RealServer,
         "instance" => Noun::Instance,
+        "script" => Noun::Script,
+        "endpoint" => Noun::Endpoint,
         "global" if verb == "set" => Noun::Global,
         _ => return Err(unknown()),
     };

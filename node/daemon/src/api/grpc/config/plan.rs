@@ -153,17 +153,19 @@ async fn off_runtime<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(internal)
 }
 
-/// The message that refuses a change because of `outages`.
+/// The message that refuses a file because of `outages`.
 pub fn refusal(outages: &[String]) -> String {
+    refusal_with(outages, "correct the file, or force it with a plain `leasehold apply`")
+}
+
+/// The message that refuses a change because of `outages`.
+pub fn refusal_with(outages: &[String], remedy: &str) -> String {
     let shorten = |line: &String| line[..line.floor_char_boundary(REFUSAL_LINE_BYTES)].to_owned();
     let mut lines: Vec<_> = outages.iter().take(REFUSAL_LINES).map(shorten).collect();
     if outages.len() > REFUSAL_LINES {
         lines.push(format!("and {} more", outages.len() - REFUSAL_LINES));
     }
-    format!(
-        "{}; nothing was changed; correct the file, or force it with a plain `leasehold apply`",
-        lines.join("; ")
-    )
+    format!("{}; nothing was changed; {remedy}", lines.join("; "))
 }
 
 /// The state on both sides of a change, and the leader's reports.

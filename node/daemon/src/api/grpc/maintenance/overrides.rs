@@ -1,15 +1,21 @@
 //! Handles `leasehold rs`: an operator's override of one real server.
 
-use leasehold_model::{Config, Override, Overrides, RealName};
+use std::collections::BTreeSet;
+
+use leasehold_model::{Config, Override, Overrides, RealName, RealServer, VirtualServer};
 use leasehold_node_config::servers;
+use leasehold_node_core::changes::plan::outage_by_override;
 use leasehold_proto::control::override_real_server_request::Word;
 use leasehold_proto::control::{Done, OverrideRealServerRequest};
 use leasehold_raft::state::{Command, State};
 use tonic::Status;
 
+use crate::api::errors::refuse_if;
 use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done_if};
+use crate::api::grpc::forwarding::leader::Leaders;
 use crate::api::grpc::forwarding::reply;
+use crate::api::grpc::wait::wait_for_reports;
 use crate::api::propose::propose_for;
 
 impl ControlService {
@@ -19,8 +25,64 @@ impl ControlService {
             return reply::change(leader.override_real_server(request).await, "status");
         }
         let (command, message) = to_command(&request, &self.state())?;
+        self.commit_override(&request.author, command, message).await
+    }
+
+    /// Refuses an override that would take its virtual server down.
+    pub(crate) async fn set_override_if_serving(
+        &self,
+        request: OverrideRealServerRequest,
+    ) -> Reply<Done> {
+        let leader =
+            self.forwarder.confirmed_leader(Leaders::OnlyDirectors, "see `leasehold status`");
+        if let Some(mut leader) = leader.await? {
+            return reply::change(leader.override_keeping_service(request).await, "status");
+        }
+        wait_for_reports(&self.view).await;
+        // Without the lock, two calls could each rely on the real server that the other drains.
+        let _exclusive = self.config.writers.write().await;
+        let state = self.state();
+        let (command, message) = to_command(&request, &state)?;
+        if let Command::Override { real_server, word } = &command {
+            let is_failed = self.failed_on_holders(&state, real_server);
+            let (config, overrides) = (&state.config, &state.overrides);
+            refuse_if(outage_by_override(config, overrides, (real_server, *word), is_failed))?;
+        }
+        self.commit_override(&request.author, command, message).await
+    }
+
+    /// Tells which real servers in the pool of `name` fail their checks on a holder. The leader's
+    /// own results stand in for a report that is missing or incomplete.
+    fn failed_on_holders(
+        &self,
+        state: &State,
+        name: &RealName,
+    ) -> impl Fn(&VirtualServer, &RealServer) -> bool {
+        let (index, reports) = (state.config.vip_index(), self.view.governor.reports());
+        let server = state.config.virtual_servers.get(&name.server());
+        let homes = server.into_iter().flat_map(|server| index.of_server(server));
+        let homes: BTreeSet<_> = homes.filter_map(|(_, instance)| instance).collect();
+        let leases = state.instances().filter(|(instance, ..)| homes.contains(instance));
+        let lists: Vec<_> =
+            leases.map(|(.., lease)| reports.get(lease.holder?)?.content.down.clone()).collect();
+        let health = self.view.health.borrow().clone();
+        move |server, real| {
+            lists.iter().any(|list| match list {
+                Some(down) if down.named.contains_key(&RealName::new(server, real.address)) => true,
+                Some(down) if down.unnamed == 0 => false,
+                Some(_) | None => !health.is_up(server, real),
+            })
+        }
+    }
+
+    async fn commit_override(
+        &self,
+        author: &str,
+        command: Command,
+        message: String,
+    ) -> Reply<Done> {
         let before = self.state().overrides.clone();
-        propose_for(&self.raft, &request.author, command).await?;
+        propose_for(&self.raft, author, command).await?;
         Ok(done_if(self.state().overrides != before, message))
     }
 }
@@ -82,20 +144,15 @@ pub(crate) fn ended(config: &Config, overrides: &Overrides) -> Vec<String> {
 /// connections.
 fn any_accepts_connections(config: &Config, overrides: &Overrides, name: &RealName) -> bool {
     let Some((server, _)) = config.real_server(name) else { return false };
-    server.real_servers.iter().any(|real| {
-        match overrides.get(&RealName::new(server, real.address)) {
-            Some(Override::Drain | Override::Disable) => false,
-            Some(Override::Weight(weight)) => *weight > 0,
-            None => real.weight > 0,
-        }
-    })
+    let overridden = |real: &RealServer| overrides.get(&RealName::new(server, real.address));
+    server.real_servers.iter().any(|real| !real.is_out_of_service(overridden(real)))
 }
 
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
 
-    use leasehold_model::{Protocol, RealServer, Service, VirtualServer};
+    use leasehold_model::{Protocol, Service};
 
     use super::*;
 

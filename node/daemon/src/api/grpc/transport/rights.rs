@@ -25,7 +25,13 @@ fn needed(call: &str) -> Rights {
     match call {
         "Status" | "KernelTable" | "Explain" | "Events" | "FailoverPreview" | "Outlook"
         | "History" | "Watch" => Rights::View,
-        "Move" | "Drain" | "OverrideRealServer" | "Pause" | "Silence" | "MeasureTiming"
+        "Move"
+        | "Drain"
+        | "OverrideRealServer"
+        | "OverrideKeepingService"
+        | "Pause"
+        | "Silence"
+        | "MeasureTiming"
         | "Survey" => Rights::Operate,
         // `Export` is among these calls, because the configuration contains passwords and webhook
         // URLs.
