@@ -72,7 +72,7 @@ kinds! {
 
 const SERVERS_HELP: &str = "\
 VS is a virtual server as status shows it: ADDRESS:PORT[/udp|/sctp], fwmark N or group NAME.
-RS is a real server: ADDRESS[:PORT].
+RS is a real server: ADDRESS[:PORT]. The default method is NAT, whereas ipvsadm's is DR.
 
 ";
 

@@ -11,15 +11,19 @@ use leasehold_dataplane::checker::Health;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::links::{self, Link};
 use leasehold_dataplane::pace::Pace;
-use leasehold_dataplane::{Sources, sysctl};
+use leasehold_dataplane::{Sources, connections, sysctl};
 use leasehold_model::{Code, Config, MemberReport, Problem, Revision};
-use leasehold_node_core::changes::plan::Findings;
+use leasehold_node_core::changes::plan::{Findings, served_ports_taken};
 use leasehold_node_core::host::tracking::{Facts, evaluate};
 use leasehold_node_core::lease::report::{Fact, Machine, ReportWriter, obstacles};
 use leasehold_raft::state::State;
+use tokio::task::spawn_blocking;
 
 use super::{cloud, connectivity, health, services, tracking};
 use crate::member::client_probes::{self, Client};
+
+/// How many virtual servers that can't be programmed get a warning.
+const SERVICE_WARNINGS_MAX: usize = 4;
 
 /// What the director knows under the running configuration.
 pub(crate) struct Current {
@@ -62,7 +66,17 @@ pub(crate) async fn run(current: Current, after: &Config) -> anyhow::Result<Find
     found.client_checks = client_checks;
     (found.pools_down_before, found.pools_down) = (pools.down_before, pools.down);
     found.warnings.extend(pools.warnings);
-    found.pools_down.extend(unprogrammable?);
+    let unprogrammable = unprogrammable?;
+    found.warnings.extend(unprogrammable.values().take(SERVICE_WARNINGS_MAX).cloned());
+    found.pools_down.extend(unprogrammable);
+    if !found.pools_down.is_empty() {
+        let listeners = spawn_blocking(connections::listeners).await?.unwrap_or_else(|error| {
+            found.warnings.insert(format!("the ports that programs serve are unknown: {error}"));
+            Vec::new()
+        });
+        found.served_ports_taken =
+            served_ports_taken(before, after, &listeners, &found.pools_down_before);
+    }
 
     let verdicts = evaluate(after, &name, &tracked, &BTreeMap::new());
     let (mut writer, revision) = (ReportWriter::new(found.report), Revision(u64::MAX));

@@ -208,7 +208,7 @@ codes! {
          blocked on purpose";
     NatUnanswered, "nat_unanswered", Warning, [],
         "check that the holder's firewall forwards the traffic, and that the real servers reply \
-         through the holder";
+         through the holder; if they do not, as on the clients' network, set source_nat";
     ConntrackFull, "conntrack_full", Warning, [],
         "raise net.netfilter.nf_conntrack_max, or shorten the timeouts";
     Flapping, "flapping", Notice, [],

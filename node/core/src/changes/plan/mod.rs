@@ -6,12 +6,14 @@
 
 mod added_vips;
 mod compare;
+mod hints;
 mod interfaces;
 mod member_routes;
 mod moves;
 mod network;
 mod overrides;
 mod preflight;
+mod served_ports;
 mod summary;
 mod text;
 mod transition;
@@ -25,6 +27,7 @@ use serde::{Deserialize, Serialize};
 
 pub use added_vips::{LinkVips, added_vips};
 pub use compare::changes;
+pub use hints::hints;
 pub use interfaces::missing_interfaces;
 pub use member_routes::{MemberRoutes, RoutingChange};
 pub use moves::ClusterView;
@@ -32,6 +35,7 @@ pub(crate) use moves::holders;
 pub use network::HostNetwork;
 pub use overrides::outage_by_override;
 pub use preflight::{AllFindings, Findings, Judgement};
+pub use served_ports::served_ports_taken;
 pub use summary::summary;
 pub use transition::{Transition, changes_tracking, may_have_effects};
 

@@ -31,6 +31,8 @@ pub struct Findings {
     pub pools_down_before: BTreeSet<String>,
     /// The changed virtual servers that it could not serve afterwards, and why.
     pub pools_down: BTreeMap<String, String>,
+    /// The new virtual servers that take over a port that this director serves, each with the VIP.
+    pub served_ports_taken: BTreeMap<String, IpAddr>,
     /// The new client checks that this director could try, by instance, each with its failure.
     pub client_checks: BTreeMap<String, Option<String>>,
     /// The added cloud addresses that are in use, each with its machine, or `None` for this one.
@@ -193,7 +195,7 @@ impl Transition<'_> {
         fails.then(|| all.iter().map(result).collect::<Vec<_>>().join("; "))
     }
 
-    /// The virtual servers that are up and stay configured, but would refuse their clients.
+    /// The virtual servers that would refuse their clients, although their ports are served now.
     fn lost_pools(
         &self,
         all: &AllFindings,
@@ -201,11 +203,19 @@ impl Transition<'_> {
         holders: &Holders,
     ) -> Vec<(String, Fate)> {
         let (before, after) = (self.before.vip_index(), self.after.vip_index());
-        let why_lost = |new: &VirtualServer| {
-            let (old, name) = (self.before.virtual_servers.get(&new.key())?, new.name());
+        let is_served = |new: &VirtualServer, name: &String| {
+            let Some(old) = self.before.virtual_servers.get(&new.key()) else {
+                let vips = all.values().filter_map(|found| found.served_ports_taken.get(name));
+                let mut from = vips.filter_map(|vip| served.get(before.of(*vip)?)).flatten();
+                let is_taken = |found: &Findings| found.served_ports_taken.contains_key(name);
+                return from.any(|node| finds(all, *node, is_taken));
+            };
             let from = instances_of(&before, old).into_iter().filter_map(|name| served.get(name));
-            let is_down = |found: &Findings| found.pools_down_before.contains(&name);
-            from.flatten().find(|node| !finds(all, **node, is_down))?;
+            let is_down = |found: &Findings| found.pools_down_before.contains(name);
+            from.flatten().any(|node| !finds(all, *node, is_down))
+        };
+        let why_lost = |new: &VirtualServer| {
+            let name = Some(new.name()).filter(|name| is_served(new, name))?;
             let without_vip = self.after.service_matches(new).into_iter().find_map(|service| {
                 let ServiceMatch::Address { address, .. } = service else { return None };
                 let is_gone = before.of(address).is_some() && after.of(address).is_none();
@@ -219,7 +229,12 @@ impl Transition<'_> {
         };
         let lost = |key| {
             let server = self.after.virtual_servers.get(&key)?;
-            Some((format!("virtual server {}", server.name()), Fate::Down(why_lost(server)?)))
+            let why = why_lost(server)?;
+            let what = match self.before.virtual_servers.get(&key) {
+                Some(_) => "virtual server",
+                None => "the port of the new virtual server",
+            };
+            Some((format!("{what} {}", server.name()), Fate::Down(why)))
         };
         self.after.affected_since(self.before).into_iter().filter_map(lost).collect()
     }

@@ -96,6 +96,22 @@ fn a_pool_is_judged_on_its_holder() {
 }
 
 #[test]
+fn a_new_pool_that_cannot_serve_is_an_outage_only_on_a_port_that_the_holder_serves() {
+    let (site, pool) = (TwoDirectors::new(), "192.0.2.1:443".to_owned());
+    let after = format!("{WEB}[[virtual_server]]\naddress = \"{pool}\"\n");
+    let served_ports_taken = [(pool.clone(), "192.0.2.1".parse().unwrap())].into();
+    let serves = Findings { served_ports_taken, ..passing() };
+    let fails = Findings { pools_down: [(pool, "no".to_owned())].into(), ..passing() };
+    let both = Findings { pools_down: fails.pools_down.clone(), ..serves.clone() };
+    assert_eq!(
+        outages(&site, &after, &[(1, &both), (2, &fails)]),
+        ["the port of the new virtual server 192.0.2.1:443 would go down (ds1: no; ds2: no)"]
+    );
+    assert!(outages(&site, &after, &[(1, &fails), (2, &both)]).is_empty());
+    assert!(outages(&site, &after, &[(1, &serves), (2, &both)]).is_empty());
+}
+
+#[test]
 fn effects_name_removed_and_moved_vips_and_a_new_weight_costs_no_prediction() {
     let after = WEB.replace(", \"192.0.2.2/24\"", "").replace("1:80", "1:88")
         + "[instance.web.director.ds2]\npriority = 200\n";

@@ -9,7 +9,7 @@ use leasehold_dataplane::firewall::{
 };
 use leasehold_dataplane::service::{Key, Service};
 use leasehold_dataplane::{IpvsSysctl, sysctl};
-use leasehold_model::{Config, Family, GroupId, Problem, Protocol, VirtualServer};
+use leasehold_model::{Config, Family, GroupId, Problem, Protocol, ServiceMatch, VirtualServer};
 use leasehold_node_core::placement::timers::SETTINGS_POLL_INTERVAL;
 use leasehold_raft::state::State;
 
@@ -68,7 +68,8 @@ impl Forwarding {
         } else {
             let chain = self.chains.iter().find(|chain| chain.concerns(key.family()));
             chain.zip(service.servers.first()).map(|(chain, real)| {
-                chain.remedy(Protocol::Tcp, real.address) + ", and check the real servers' gateway"
+                chain.remedy(Protocol::Tcp, real.address)
+                    + ", and check the real servers' gateway, or set source_nat"
             })
         };
         Problem {
@@ -82,17 +83,26 @@ impl Forwarding {
         let homes = state.config.vip_index();
         for server in state.config.virtual_servers.iter().filter(|server| translates(server)) {
             for (entrance, name) in homes.of_server(server) {
-                let key = Key::new(entrance, server);
-                let obstacle = self.obstacles.get(&key.family());
-                let group = name.and_then(|name| state.groups.get(name));
-                if let (Some(obstacle), Some(group)) = (obstacle, group) {
-                    groups.entry(*group).or_insert_with(|| {
-                        format!("{key}: NAT needs packet forwarding, but {obstacle}")
-                    });
+                if let Some(group) = name.and_then(|name| state.groups.get(name))
+                    && !groups.contains_key(group)
+                    && let Some(why) = self.obstacle(server, entrance)
+                {
+                    groups.insert(*group, why);
                 }
             }
         }
         groups
+    }
+
+    /// Why this machine could not forward the replies to the clients of `entrance`.
+    pub(super) fn obstacle(
+        &self,
+        server: &VirtualServer,
+        entrance: ServiceMatch,
+    ) -> Option<String> {
+        let key = Key::new(entrance, server);
+        let obstacle = self.obstacles.get(&key.family()).filter(|_| translates(server))?;
+        Some(format!("{key}: NAT needs packet forwarding, but {obstacle}"))
     }
 }
 

@@ -1,5 +1,5 @@
-//! Finds the virtual servers that this director could no longer program or forward after an
-//! uncommitted change, for example of the scheduler.
+//! Finds the virtual servers that this director could not program or forward because of an
+//! uncommitted change, such as another scheduler, or NAT where the host does not forward packets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,15 +27,20 @@ pub(crate) async fn probe(
             let methods: BTreeSet<_> = server.real_servers.iter().map(is_nat).collect();
             Some((config.global.dataplane, server.lb_algo, server.persistence.clone(), methods))
         });
-        old.zip(new).is_some_and(|(old, new)| old != new)
+        new.is_some() && old != new
     });
     let [before, after] = [before, after].map(|config| config.excerpt(&changed));
     let probed = spawn_blocking(move || {
-        let mut new = failures(after);
+        // A failure to program counts for a whole instance, so new servers are probed apart.
+        let keys = after.virtual_servers.iter().map(VirtualServer::key);
+        let (kept, added): (Vec<_>, Vec<_>) =
+            keys.partition(|key| before.virtual_servers.get(key).is_some());
+        let mut new = failures(after.excerpt(&kept));
         if !new.is_empty() {
             let old = failures(before);
             new.retain(|name, _| !old.contains_key(name));
         }
+        new.extend(failures(after.excerpt(&added)));
         new
     });
     Ok(timeout(PREFLIGHT_CHECK_WITHIN, probed).await.context("probing the virtual servers")??)
@@ -48,12 +53,15 @@ pub(crate) fn failures(config: Config) -> BTreeMap<String, String> {
     let (mut probes, mut forwarding) = (ServiceProbes::default(), Forwarding::default());
     probes.handle_state(&state);
     forwarding.poll(&state);
-    let failed: BTreeMap<_, _> = probes.groups().chain(forwarding.groups()).collect();
+    let failed: BTreeMap<_, _> = probes.groups().collect();
     let index = state.config.vip_index();
     let failure = |server: &VirtualServer| {
         let mut instances = index.of_server(server).into_iter();
-        let why = instances.find_map(|(_, name)| failed.get(state.groups.get(name?)?))?;
-        Some((server.name(), (*why).to_owned()))
+        let why = instances.find_map(|(service, name)| {
+            let unprogrammable = failed.get(state.groups.get(name?)?);
+            forwarding.obstacle(server, service).or(unprogrammable.map(|why| (*why).to_owned()))
+        })?;
+        Some((server.name(), why))
     };
     state.config.virtual_servers.iter().filter_map(failure).collect()
 }

@@ -17,6 +17,7 @@ use tonic::Status;
 
 use super::ConfigService;
 use super::apply::Attempt;
+use super::checks::forwarding;
 use super::commit::Proposal;
 use crate::api::errors::{conflict, internal};
 use crate::api::grpc::wait::{POLL_INTERVAL, wait_for_reports};
@@ -51,7 +52,10 @@ impl ConfigService {
     async fn dry_run(&self, config: Config, if_revision: Option<Revision>, tries: bool) -> Attempt {
         let Some(term) = self.raft.leadership().borrow().own_term() else { return Ok(None) };
         wait_for_reports(&self.view).await;
-        let (warnings, before) = (self.warnings(&config), self.state());
+        let (mut warnings, before) = (self.warnings(&config), self.state());
+        if !tries {
+            warnings.extend(forwarding::warn(&before.config, &config, &self.view.name));
+        }
         let (before, (after, changed)) = off_runtime(move || {
             apply_to_copy(&before, config, if_revision).map(|applied| (before, applied))
         })

@@ -2,7 +2,7 @@
 
 use leasehold_model::{Config, Role};
 use leasehold_node_config::{Diagnostic, document};
-use leasehold_node_core::changes::migration;
+use leasehold_node_core::changes::{migration, plan};
 use leasehold_raft::state::{MESSAGE_MAX, State};
 use tonic::Status;
 
@@ -83,6 +83,7 @@ impl ConfigService {
         let mut warnings: Vec<String> =
             document::check_directors(config, &names).iter().map(ToString::to_string).collect();
         warnings.extend(overrides::ended(config, &state.overrides));
+        warnings.extend(plan::hints(&state.config, config));
         let reports = self.view.governor.reports();
         let report = |node| reports.get(node).map(|report| &report.content);
         match migration::condition(&state) {

@@ -4,6 +4,7 @@ pub(crate) mod addresses;
 pub mod backends;
 pub(super) mod disk_space;
 pub(super) mod firewalld;
+pub(super) mod forwarding;
 pub(super) mod interfaces;
 pub(super) mod own_real_servers;
 pub(super) mod results;

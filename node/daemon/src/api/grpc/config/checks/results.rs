@@ -7,6 +7,7 @@ use leasehold_node_core::placement::timers::CHECKED_WITHIN;
 use leasehold_node_core::placement::vips_in_use;
 use tokio::time::Instant;
 
+use super::forwarding;
 use crate::api::grpc::config::ConfigService;
 use crate::api::grpc::wait::POLL_INTERVAL;
 
@@ -23,7 +24,8 @@ pub(crate) struct Awaited {
 impl Awaited {
     /// Most changes wait for nothing, so that a stream of edits stays fast.
     pub(crate) fn of(before: &Config, after: &Config) -> Self {
-        let services = before.virtual_servers.is_empty() && !after.virtual_servers.is_empty();
+        let services = (before.virtual_servers.is_empty() && !after.virtual_servers.is_empty())
+            || !forwarding::newly_needed(before, after).is_empty();
         Self { other_clusters: before.instances != after.instances, services }
     }
 

@@ -1,0 +1,95 @@
+//! Hints about the real servers that a change adds: settings that are valid, but rarely meant.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use leasehold_dataplane_core::firewall::nat_servers;
+use leasehold_model::{Config, Network, RealName, RealServer, Service, VirtualServer};
+
+/// At most one line for each kind of hint. A real server is named only by the change that makes the
+/// hint apply to it.
+#[must_use]
+pub fn hints(before: &Config, after: &Config) -> Vec<String> {
+    let unchecked = newly(before, after, |server| {
+        server.real_servers.iter().filter(|real| real.checks.is_empty()).collect()
+    });
+    let unchecked = unchecked.map(|(first, others)| {
+        format!(
+            "hint: {first}{others} has no check, so it gets clients even when it is down; add one, \
+             such as check=tcp"
+        )
+    });
+
+    let vips = after.instances.values().flat_map(|instance| instance.vips());
+    let networks: BTreeMap<_, _> =
+        vips.map(|vip| (vip.address, Network::of(vip.address, vip.prefix))).collect();
+    let bypassing = newly(before, after, |server| {
+        let Service::Address(vip) = server.service else { return Vec::new() };
+        let network = networks.get(&vip.ip()).filter(|_| !server.source_nat);
+        let is_neighbour =
+            |real: &RealServer| network.is_some_and(|network| network.contains(real.address.ip()));
+        nat_servers(server).filter(|real| !real.source_nat && is_neighbour(real)).collect()
+    });
+    let bypassing = bypassing.map(|(first, others)| {
+        format!(
+            "warning: {first}{others} is in the VIP's network, so with NAT its replies can bypass \
+             the holder, and clients hang; set source_nat=true on the virtual server"
+        )
+    });
+    unchecked.into_iter().chain(bypassing).collect()
+}
+
+/// The first real server that `select` returns after the change but not before it, and a remark that
+/// counts the others.
+fn newly(
+    before: &Config,
+    after: &Config,
+    select: impl Fn(&VirtualServer) -> Vec<&RealServer>,
+) -> Option<(RealName, String)> {
+    let mut all = after.virtual_servers.since(&before.virtual_servers).flat_map(|change| {
+        let [old, new] = [change.before, change.after].map(|server| {
+            let names = server.into_iter().flat_map(|server| {
+                select(server).into_iter().map(|real| RealName::new(server, real.address))
+            });
+            names.collect::<BTreeSet<_>>()
+        });
+        &new - &old
+    });
+    let first = all.next()?;
+    Some(match all.count() {
+        0 => (first, String::new()),
+        more => (first, format!(", like {more} more,")),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::tests::{WEB, read};
+    use super::*;
+
+    #[test]
+    fn only_new_real_servers_without_a_check_get_a_hint() {
+        let of = |after: &str| hints(&read(WEB), &read(after));
+        assert!(of(&WEB.replace("weight = 2", "weight = 3")).is_empty());
+        assert!(of(&WEB.replace("9:80\"", "7:80\", check = [{ type = \"tcp\" }]")).is_empty());
+        let lines = of(&WEB.replace("9:80", "7:80"));
+        assert!(
+            lines[0].starts_with("hint: 10.0.0.7:80 of 192.0.2.1:80 has no check"),
+            "{lines:?}"
+        );
+        let lines = of(&WEB.replace("10.0.0.", "10.0.1."));
+        assert!(lines.len() == 1 && lines[0].contains(", like 1 more, has no"), "{lines:?}");
+    }
+
+    #[test]
+    fn plain_nat_within_the_network_of_the_vip_is_warned_of() {
+        let near = WEB.replace("10.0.0.9", "192.0.2.9");
+        let with = |setting: &str| near.replace("lb_algo = \"rr\"", setting);
+        let warns = |before: &str, after: &str| {
+            hints(&read(before), &read(after)).iter().any(|line| line.contains("source_nat=true"))
+        };
+        assert!(warns(WEB, &near) && warns(&with("source_nat = true"), &near));
+        assert!(!warns(WEB, &with("source_nat = true")) && !warns(WEB, &with("lb_kind = \"DR\"")));
+        assert!(!warns(&near, &with("lb_algo = \"wrr\"")));
+        assert!(!warns(WEB, &WEB.replace("10.0.0.9", "10.0.0.7")));
+    }
+}
