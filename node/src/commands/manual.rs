@@ -19,17 +19,39 @@ use crate::args::examples;
 const SECTION: &str = "8";
 const SOURCE: &str = concat!("Leasehold ", env!("CARGO_PKG_VERSION"));
 
+const DESCRIPTION: [&str; 3] = [
+    "Leasehold replaces keepalived on Linux load balancers, the directors. It moves virtual IPs \
+     (VIPs), programs IPVS, checks real servers and reads keepalived.conf.",
+    "The members of a cluster lease each VIP to one director by Raft. A BPF program, the fence, \
+     drops the VIP's traffic when the lease ends, so a killed, frozen or partitioned director \
+     cannot answer beside its successor. VIPs are served while most voting members reach each other.",
+    "Begin with leasehold-setup(8), which sets a cluster up over ssh, or try leasehold-demo(8) on \
+     one host. Then leasehold-status(8) shows the cluster, and leasehold-edit(8) changes it. Run \
+     these two as root on any director.",
+];
+
+const CONFIGURATION_DESCRIPTION: [&str; 3] = [
+    "/etc/leasehold/cluster.toml describes the whole cluster in TOML. Change it on any director \
+     with leasehold-edit(8), or with your own tools and leasehold-reload(8). Both change every \
+     member. A restart applies nothing.",
+    "[cluster.directors] and [cluster.witnesses] give each member's name and address. [cluster] may \
+     set timing, quorum, profile and secret_file; see cluster-file.md in the manual. A pair may have \
+     [cluster.arbiter]; see arbiter.md.",
+    "All other tables are listed under SETTINGS. A table that occurs in several places is described \
+     at the first.",
+];
+
+const CONFIGURATION_EXAMPLE: &str = include_str!("manual_example.toml");
+
 const EXIT_STATUS: [(&str, &str); 3] = [
     ("0", "Success."),
     ("1", "Refused or failed. One line on standard error says why, and what to do."),
     ("2", "The command line is invalid."),
 ];
 
-const FILES: [(&str, &str); 5] = [
-    (
-        "/etc/leasehold/cluster.toml",
-        "The members, and the first configuration: see leasehold.toml(8).",
-    ),
+const FILES: [(&str, &str); 6] = [
+    ("/etc/leasehold/cluster.toml", "The members and the configuration: see leasehold.toml(8)."),
+    ("/etc/leasehold/secret", "The secret by which the members recognise each other."),
     ("/var/lib/leasehold", "This node's keys, Raft log and control socket."),
     ("/etc/default/leasehold", "Options that the systemd unit passes to the daemon."),
     ("/sys/fs/bpf/leasehold", "The pinned fence."),
@@ -37,10 +59,25 @@ const FILES: [(&str, &str); 5] = [
 ];
 
 pub(crate) fn completion(shell: Shell) -> anyhow::Result<()> {
+    out::data(&completion_script(shell))
+}
+
+fn completion_script(shell: Shell) -> String {
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Arguments::command(), "leasehold", &mut script);
+    clap_complete::generate(shell, &mut visible_commands(), "leasehold", &mut script);
     let names = if shell == Shell::Bash { include_str!("names.bash") } else { "" };
-    out::data(&(String::from_utf8(script)? + names))
+    String::from_utf8_lossy(&script).into_owned() + names
+}
+
+/// The command line without its hidden commands, which clap_complete would offer too.
+fn visible_commands() -> Command {
+    let all = Arguments::command();
+    let visible = all.get_subcommands().filter(|subcommand| !subcommand.is_hide_set());
+    Command::new("leasehold")
+        .version(env!("CARGO_PKG_VERSION"))
+        .propagate_version(true)
+        .args(all.get_arguments())
+        .subcommands(visible)
 }
 
 pub(crate) fn pages(directory: &Path) -> anyhow::Result<()> {
@@ -57,13 +94,12 @@ fn configuration_page() -> Roff {
     roff.control("TH", ["LEASEHOLD.TOML", SECTION, "\\&", SOURCE, "System Administration"]);
     roff.control("SH", ["NAME"])
         .text([roman("leasehold.toml - the configuration of a Leasehold cluster")]);
-    roff.control("SH", ["DESCRIPTION"]).text([roman(
-        "leasehold-apply(8) gives this TOML document to the whole cluster. /etc/leasehold/cluster.toml \
-         may hold its first version, beside the members' names and addresses in [cluster.directors] and \
-         [cluster.witnesses]. A pair may also have [cluster.arbiter], with either command, or s3, \
-         credentials_file and optionally region and ca_file; see arbiter.md in the manual. \
-         A table that occurs in several places is described at the first.",
-    )]);
+    describe(&mut roff, &CONFIGURATION_DESCRIPTION);
+    roff.control("SH", ["EXAMPLE"]).control("nf", []);
+    for line in CONFIGURATION_EXAMPLE.lines() {
+        roff.text([roman(line)]);
+    }
+    roff.control("fi", []);
     roff.control("SH", ["SETTINGS"]).control("ad", ["l"]);
     let plain = |text: String| text.replace('`', "");
     for SettingRow { name, values, default, meaning } in setting_rows(&["."]).into_iter().flatten()
@@ -86,6 +122,10 @@ fn path(command: &Command) -> &str {
     command.get_bin_name().unwrap_or(command.get_name())
 }
 
+fn is_top_level(command: &Command) -> bool {
+    path(command) == command.get_name()
+}
+
 fn page(command: &Command) -> io::Result<Vec<u8>> {
     let man = Man::new(command.clone())
         .title(path(command).replace(' ', "-").to_uppercase())
@@ -98,7 +138,11 @@ fn page(command: &Command) -> io::Result<Vec<u8>> {
     man.render_title(&mut page)?;
     man.render_name_section(&mut page)?;
     man.render_synopsis_section(&mut page)?;
-    man.render_description_section(&mut page)?;
+    if is_top_level(command) {
+        describe(&mut Roff::new(), &DESCRIPTION).to_writer(&mut page)?;
+    } else {
+        man.render_description_section(&mut page)?;
+    }
     if command.has_subcommands() {
         man.render_subcommands_section(&mut page)?;
     }
@@ -112,7 +156,7 @@ fn closing_sections(command: &Command) -> Roff {
     if let Some(notes) = command.get_after_help() {
         roff.control("SH", ["NOTES"]).text([roman(notes.to_string())]);
     }
-    if path(command) == command.get_name() {
+    if is_top_level(command) {
         list(&mut roff, "EXIT STATUS", EXIT_STATUS);
         list(&mut roff, "FILES", FILES);
         return roff;
@@ -126,9 +170,42 @@ fn closing_sections(command: &Command) -> Roff {
     roff
 }
 
+fn describe<'a>(roff: &'a mut Roff, paragraphs: &[&str]) -> &'a Roff {
+    roff.control("SH", ["DESCRIPTION"]);
+    for paragraph in paragraphs {
+        roff.control("PP", []).text([roman(*paragraph)]);
+    }
+    roff
+}
+
 fn list<const N: usize>(roff: &mut Roff, heading: &str, items: [(&str, &str); N]) {
     roff.control("SH", [heading]);
     for (name, meaning) in items {
         roff.control("TP", []).text([bold(name)]).text([roman(meaning)]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_node_config::cluster_file;
+    use leasehold_node_config::document::parse_toml;
+
+    use super::*;
+
+    #[test]
+    fn completion_offers_no_hidden_command() {
+        for shell in [Shell::Bash, Shell::Fish, Shell::Zsh] {
+            let script = completion_script(shell);
+            assert!(script.contains("explain") && script.contains("data-dir"), "{shell}");
+            assert!(!script.contains("guard"), "{shell}");
+        }
+    }
+
+    #[test]
+    fn the_example_of_the_configuration_is_valid() {
+        let (members, document) = cluster_file::split(CONFIGURATION_EXAMPLE);
+        assert_eq!(cluster_file::parse("example", &members).unwrap().members().len(), 3);
+        let (config, diagnostics) = parse_toml("example", &document);
+        assert!(config.is_some(), "{diagnostics:?}");
     }
 }
