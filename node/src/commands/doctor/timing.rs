@@ -1,5 +1,7 @@
 //! Compares the cluster's timing with what its members measure.
 
+use std::time::Duration;
+
 use leasehold_node_core::changes::timing_measurement::TimingMeasurement;
 use leasehold_raft::identity::Settings;
 use leasehold_raft::lease::Timing;
@@ -16,11 +18,34 @@ pub(super) fn examine(survey: &TimingMeasurement, settings: &Settings) -> Option
         "worst round trip {round_trip:.1?}, disk sync {sync:.1?}, scheduling delay \
          {late:.1?}{gap}; the recommended profile is {recommended}, the current profile is {timing}"
     );
-    Some(if survey.slack_needed() <= timing.slack {
+    Some(if survey.slack_needed() <= tolerated_delay(&timing) {
         Finding::ok(CHECK, measured)
     } else {
         let risk =
             "failovers may be slow, and a stall may interrupt VIPs; see `leasehold timing --help`";
         Finding::warning(CHECK, format!("{measured}; {risk}"))
     })
+}
+
+/// A profile is judged as the recommendation judges it. Any other ttl has borrowed the slack of a
+/// shorter profile, so its additional time counts too.
+fn tolerated_delay(timing: &Timing) -> Duration {
+    match timing.name() {
+        Some(_) => timing.slack,
+        None => timing.slack + timing.ttl.saturating_sub(timing.leader_loss()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_raft::lease::Profile;
+
+    use super::*;
+
+    #[test]
+    fn a_longer_ttl_tolerates_a_longer_delay() {
+        let with_ttl = |ms| Timing::with_ttl(Duration::from_millis(ms)).unwrap();
+        let timings = [with_ttl(300), Timing::profile(Profile::Relaxed), with_ttl(3000)];
+        assert_eq!(timings.map(|timing| tolerated_delay(&timing).as_millis()), [90, 150, 2530]);
+    }
 }
