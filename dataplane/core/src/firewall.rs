@@ -99,7 +99,7 @@ pub const SET_CONNTRACK: &str = "on every director, exempt DR and TUN services f
 /// What a director's firewalld does to the NAT services.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FirewalldEffect {
-    /// It accepts whatever nftables has translated.
+    /// It accepts whatever nftables has translated, or with `StrictForwardPorts` rejects it.
     Bypassed,
     /// It drops the replies as invalid, unless `net.ipv4.vs.conntrack` is set.
     NeedsConntrack,
@@ -151,7 +151,8 @@ impl FirewalldEffect {
         match self {
             Self::Bypassed => Some(
                 "firewalld's port rules do not apply to virtual servers that nftables balances, so \
-                 they are open to every client; to restrict them, see security.md in the manual"
+                 they are open to every client, or closed if firewalld has StrictForwardPorts=yes; \
+                 see security.md in the manual"
                     .to_owned(),
             ),
             Self::NeedsConntrack => None,
