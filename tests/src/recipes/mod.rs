@@ -51,12 +51,11 @@ impl Recipe {
     /// Starts the page's hosts and networks, and a cluster without VIPs.
     pub fn unconfigured(name: &str, instance: &'static str, profile: &'static str) -> Result<Self> {
         let page = format!("recipes/{name}.md");
-        let file = &examples(&page, "toml")[0];
-        let witness = file.contains("[cluster.witnesses]");
-        // The lab gives a witness its own secret and user, so the page must say the same.
         let text = std::fs::read_to_string(root().join("docs").join(&page)).expect("the page");
-        assert_eq!(text.contains("(../witness.md#setting-it-up)"), witness, "{page}");
-        assert!(!(witness && text.contains("secret to every")), "{page}");
+        // The lab forms the cluster that `leasehold setup` would form.
+        assert!(text.contains("leasehold setup"), "{page}");
+        let witness = text.contains("[cluster.witnesses]") || text.contains("--witness");
+        let file = examples(&page, "toml").into_iter().next().unwrap_or_default();
         let cluster = Cluster::start(&Plan {
             directors: 3 - usize::from(witness),
             witness,

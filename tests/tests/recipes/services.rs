@@ -88,7 +88,9 @@ fn a_keepalived_pair_is_replaced() -> Result<()> {
     }
 
     let options = format!("--data-dir {}", recipe.cluster.nodes()[0].data_dir.display());
-    recipe.run(recipe.host(0), &options, &commands[..2].concat())?;
+    // The cluster runs already, so only the last step of the page's `setup` is left.
+    recipe.run(recipe.host(0), &options, "leasehold migrate ds1=ds1.conf ds2=ds2.conf")?;
+    recipe.run(recipe.host(0), &options, &commands[1])?;
     recipe.cluster.eventually_prints(0, &["migrate", "status"], "The rehearsal passes")?;
     recipe.run(recipe.host(0), &options, &commands[2])?;
     recipe.wait_for_service(Some(1), "w1")?;
