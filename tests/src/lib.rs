@@ -6,6 +6,7 @@ mod folder;
 pub mod http;
 mod outage;
 pub mod recipes;
+mod sample;
 pub mod systemctl;
 
 use std::net::IpAddr;
@@ -17,6 +18,7 @@ use serde_json::Value;
 
 pub use folder::{Folder, next};
 pub use outage::{assert_outages_below, longest_outage, proven_ms, wait_for_recorded_outage};
+pub use sample::Sample;
 
 /// The instance that [`serving`] configures.
 pub const INSTANCE: &str = "VI_1";

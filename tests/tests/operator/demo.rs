@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use leasehold_lab::cluster::SOON;
 use leasehold_lab::{Host, Process, Program, Scratch, Signal, find_binary, until};
+use leasehold_tests::Sample;
 
 const WHOLE_DEMO: Duration = Duration::from_secs(240);
 
@@ -98,6 +99,15 @@ fn assert_failovers(demo: &Process, has_bpf: bool) -> Result<()> {
     Ok(())
 }
 
+/// The README shows the table's head and some of its rows.
+fn assert_sample_in_readme(demo: &Process) {
+    let starts = ["what happened", "kill -9 of daemon", "SIGSTOP", "partition"];
+    let mut lines = demo.output();
+    lines.retain(|line| starts.iter().any(|start| line.starts_with(start)));
+    let sample = Sample::new("README.md", "demo").masking(r"\b([dr]s)\d", "$1");
+    sample.assert_shows(&lines.join("\n"));
+}
+
 #[test]
 fn as_root_the_demo_shows_every_fault_and_ends() -> Result<()> {
     let machine = Machine::new()?;
@@ -106,6 +116,7 @@ fn as_root_the_demo_shows_every_fault_and_ends() -> Result<()> {
     let namespace = PidNamespace::of(&demo)?;
     assert_failovers(&demo, true)?;
     assert!(demo.wait(SOON)?.success());
+    assert_sample_in_readme(&demo);
     assert_eq!((namespace.processes(), machine.state()?), (vec![], before));
     Ok(())
 }

@@ -1,5 +1,8 @@
 //! `status` and the page show versions, priorities, pins, pauses and checks, and each fault once.
 
+mod phone;
+mod samples;
+
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::{Program, Result, Scratch, find_binary};
 use leasehold_tests::http::{HTTP, get, wait_for_metric};
