@@ -20,8 +20,20 @@ FLAGS = """--headless --disable-gpu --disable-quic --no-first-run --disable-back
 --disable-component-update --disable-sync --disable-extensions --disable-crash-reporter
 --no-proxy-server --hide-scrollbars --remote-debugging-pipe""".split()
 
-SEEN = """[
-  document.documentElement.scrollWidth > document.documentElement.clientWidth ? 'too wide' : 'fits',
+# A word, such as an address, is cramped if it takes more than a line for every 22 characters.
+CRAMPED = """(() => {
+  const walker = document.createTreeWalker(document.body, NodeFilter.SHOW_TEXT), range = document.createRange();
+  while (walker.nextNode()) {
+    for (const { 0: word, index } of walker.currentNode.data.matchAll(/[^\\s-]+/g)) {
+      range.setStart(walker.currentNode, index);
+      range.setEnd(walker.currentNode, index + word.length);
+      if (range.getClientRects().length > Math.ceil(word.length / 22)) return `cramped ${word}`;
+    }
+  }
+})()"""
+
+SEEN = f"""[
+  document.documentElement.scrollWidth > document.documentElement.clientWidth ? 'too wide' : {CRAMPED} ?? 'fits',
   document.querySelector('img') ? 'markup' : 'only text',
   document.body?.innerText.replace(/\\s+/g, ' '),
 ].join('; ')"""
