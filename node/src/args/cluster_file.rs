@@ -6,6 +6,9 @@ use super::Output;
 
 #[derive(Debug, Args)]
 pub(crate) struct Reload {
+    /// The reason for the change, which `history` shows; at most 1024 bytes.
+    #[arg(short, long, value_name = "TEXT")]
+    pub(crate) message: Option<String>,
     /// Try the file and show what would happen, but change nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
@@ -20,4 +23,7 @@ pub(crate) struct Reload {
 pub(crate) struct EditFile {
     #[command(flatten)]
     pub(crate) reload: Reload,
+    /// Delete the draft of an unfinished edit, and open no editor.
+    #[arg(long, conflicts_with_all = ["message", "dry_run", "confirm_within"])]
+    pub(crate) discard: bool,
 }

@@ -7,7 +7,7 @@ use std::io::Write;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, ensure};
 use leasehold_daemon::member::cluster_file::{ClusterFile, read_text};
 use leasehold_daemon::member::refused_file::RefusedFile;
 use leasehold_daemon::support::out;
@@ -15,6 +15,7 @@ use leasehold_node_config::cluster_file::{self, ClusterSection};
 use leasehold_node_config::document;
 use leasehold_node_core::changes::cluster_file::Settings;
 use leasehold_proto::control::{CompareClusterFileRequest, ExportResponse, ReloadRequest};
+use tempfile::NamedTempFile;
 
 use super::revisions;
 use super::run;
@@ -50,18 +51,15 @@ pub(crate) fn locate(target: &Target, given: Option<&PathBuf>) -> anyhow::Result
 }
 
 pub(crate) fn reload(target: &Target, args: &Reload) -> anyhow::Result<()> {
-    let Reload { dry_run, confirm_within, output } = *args;
+    let Reload { dry_run, confirm_within, output, ref message } = *args;
     ensure!(
         confirm_within.is_none() || !target.is_remote(),
         "--confirm-within does not work with --connect; run this on a director, or use `leasehold apply FILE`"
     );
     let call = |dry_run| {
         let answer = target.with_long_timeout().revising(dry_run).ask(async |mut client| {
-            let answer = with_elapsed_time(
-                "reloading",
-                client.reload(ReloadRequest { dry_run, ..Default::default() }),
-            )
-            .await;
+            let request = ReloadRequest { dry_run, message: message.clone().unwrap_or_default() };
+            let answer = with_elapsed_time("reloading", client.reload(request)).await;
             // With `systemctl reload`, the error goes to the journal.
             if out::is_stderr_read_by_caller() {
                 answer.map_err(RefusedFile::reveal_in)
@@ -87,16 +85,30 @@ pub(crate) fn reload(target: &Target, args: &Reload) -> anyhow::Result<()> {
             keep_serving: true,
             confirm_within,
             if_revision: Some(answer.revision),
-            message: "reload".to_owned(),
+            message: message.clone().unwrap_or_else(|| "reload".to_owned()),
             json: output.json,
         };
         return super::config::apply(target, &apply);
+    }
+    let has_new_revision = answer.changed && !dry_run && !answer.summary.is_empty();
+    if let Some(message) =
+        message.as_ref().filter(|message| has_new_revision && !message.is_empty())
+    {
+        note_lost_message(target, answer.revision, message);
     }
     if answer.changed || output.json || answer.summary.is_empty() {
         return revisions::print_applied(&answer, "the cluster file", dry_run, output.json);
     }
     answer.warnings.iter().for_each(|warning| out::note(warning));
     out::data(&format!("nothing changed: {}", answer.summary))
+}
+
+/// A daemon of an earlier version ignores the message of a reload.
+fn note_lost_message(target: &Target, revision: u64, message: &str) {
+    let origin = super::config::fetch(target, true, Some(revision)).ok().and_then(|it| it.origin);
+    if origin.is_some_and(|origin| origin.message != message) {
+        out::note("warning: the daemon runs an earlier version, so `history` lacks your message");
+    }
 }
 
 /// Shows what applying the file would change. Both sides are in canonical form.
@@ -143,8 +155,8 @@ pub(crate) fn note_omitted_settings(export: &ExportResponse) {
 pub(crate) fn note_rollback(target: &Target) {
     if let Some(path) = locate(target, None).ok().filter(|path| path.exists()) {
         out::note(&format!(
-            "a rollback does not change {}; on each director whose file still has the edit, undo \
-             it or run `leasehold export --to-cluster-file`",
+            "a rollback does not change {}; correct the file and reload it, or run `leasehold \
+             edit`, which brings it up to date",
             path.display()
         ));
     }
@@ -153,6 +165,9 @@ pub(crate) fn note_rollback(target: &Target) {
 /// Makes this host's file match the export. The file keeps its own members, and gains no setting.
 pub(crate) fn rewrite(target: &Target, export: &ExportResponse, json: bool) -> anyhow::Result<()> {
     let path = locate(target, None)?;
+    if !path.try_exists().unwrap_or(true) {
+        return create(target, &path, export, json);
+    }
     let (text, name) = (read_text(&path)?, path.display());
     let file = ClusterFile::parse(&path, &text)?;
     let running = settings_of(export)?.limited_to(file.settings);
@@ -163,12 +178,33 @@ pub(crate) fn rewrite(target: &Target, export: &ExportResponse, json: bool) -> a
     }
     let settings = as_pairs(running.differing_from(file.settings));
     let rewritten = cluster_file::rewrite(&text, &export.toml, &settings)?;
-    let backup = replace(&path, &rewritten).with_context(|| format!("writing {name}"))?;
+    let backup = back_up(&path).with_context(|| format!("writing a backup of {name}"))?;
+    replace(&path, &rewritten, true).with_context(|| format!("writing {name}"))?;
     if !comments(&text).is_subset(&comments(&rewritten)) {
         out::note(&format!("some comments were dropped; they are still in {}", backup.display()));
     }
     compare(target, export.revision)?;
     out::done(&format!("{done}; its earlier text is in {}", backup.display()), true, json)
+}
+
+/// Writes a first file, which only its owner can read.
+fn create(target: &Target, path: &Path, export: &ExportResponse, json: bool) -> anyhow::Result<()> {
+    let settings = settings_of(export)?.differing_from(Settings::OF_NEW_CLUSTER);
+    let section = cluster_file::parse("the export", &export.cluster_section);
+    let section = with_settings(section.map_err(|error| anyhow!("{error}"))?, settings);
+    let write = || {
+        let directory = path.parent().context("it has no directory")?;
+        fs::create_dir_all(directory)?;
+        temporary_file(directory, &(section.to_toml() + &export.toml))?.persist_noclobber(path)?;
+        anyhow::Ok(())
+    };
+    write().with_context(|| format!("writing {}", path.display()))?;
+    compare(target, export.revision)?;
+    out::done(
+        &format!("wrote {}, which equals revision {}", path.display(), export.revision),
+        true,
+        json,
+    )
 }
 
 /// The comments of a text that may not be valid TOML.
@@ -179,22 +215,34 @@ fn comments(text: &str) -> BTreeSet<&str> {
     unquoted.map(|(_, comment)| comment.trim()).collect()
 }
 
-/// Replaces a file atomically, and returns the path of its backup. Other users lose their access,
-/// because a configuration can have passwords.
-fn replace(path: &Path, text: &str) -> anyhow::Result<PathBuf> {
+/// Gives a file a second, numbered name, which keeps its text when it is [replaced](replace).
+pub(super) fn back_up(path: &Path) -> anyhow::Result<PathBuf> {
     let path = path.canonicalize()?;
     let mut names = (1..u32::MAX).map(|nth| path.with_added_extension(format!("~{nth}~")));
-    let (Some(directory), Some(backup)) = (path.parent(), names.find(|name| !name.exists())) else {
-        bail!("there is no place for a backup");
-    };
-    let (old, mut new) = (fs::metadata(&path)?, tempfile::NamedTempFile::new_in(directory)?);
-    fchown(&new, Some(old.uid()), Some(old.gid()))?;
-    new.as_file().set_permissions(fs::Permissions::from_mode(old.mode() & 0o770))?;
-    new.write_all(text.as_bytes())?;
-    new.as_file().sync_all()?;
+    let backup = names.find(|name| !name.exists()).context("there is no place for a backup")?;
     fs::hard_link(&path, &backup)?;
-    new.persist(&path)?;
     Ok(backup)
+}
+
+/// Replaces a file atomically, or the file that a link leads to. It keeps its owner and its mode,
+/// except that other users lose their access if the text `may_have_secrets`.
+pub(super) fn replace(path: &Path, text: &str, may_have_secrets: bool) -> anyhow::Result<()> {
+    let path = path.canonicalize()?;
+    let old = fs::metadata(&path)?;
+    let new = temporary_file(path.parent().context("it has no directory")?, text)?;
+    let mode = old.mode() & if may_have_secrets { 0o770 } else { 0o777 };
+    fchown(&new, Some(old.uid()), Some(old.gid()))?;
+    new.as_file().set_permissions(fs::Permissions::from_mode(mode))?;
+    new.persist(&path)?;
+    Ok(())
+}
+
+/// A file that only its owner can read, with `text` on the disk.
+pub(super) fn temporary_file(directory: &Path, text: &str) -> std::io::Result<NamedTempFile> {
+    let mut file = NamedTempFile::new_in(directory)?;
+    file.write_all(text.as_bytes())?;
+    file.as_file().sync_all()?;
+    Ok(file)
 }
 
 fn settings_of(export: &ExportResponse) -> anyhow::Result<Settings> {
@@ -202,7 +250,10 @@ fn settings_of(export: &ExportResponse) -> anyhow::Result<Settings> {
     Ok(ClusterFile::parse(Path::new("the export"), &export.cluster_section)?.settings)
 }
 
-fn with_settings(section: ClusterSection, Settings { timing, quorum }: Settings) -> ClusterSection {
+pub(super) fn with_settings(
+    section: ClusterSection,
+    Settings { timing, quorum }: Settings,
+) -> ClusterSection {
     ClusterSection { timing: timing.map(|timing| timing.to_string()), quorum, ..section }
 }
 

@@ -64,6 +64,9 @@ pub struct Directory {
 }
 
 impl Directory {
+    /// The folder with an operator's unfinished edit. It outlasts a wipe, so that `rejoin` keeps it.
+    pub const DRAFT: &str = "draft";
+
     /// Opens an existing node's directory, and checks that its settings, keys and certificates
     /// match.
     pub fn open(dir: &Path) -> Result<Self, Error> {
@@ -395,7 +398,7 @@ fn refuse_foreign(dir: &Path) -> Result<(), Error> {
         let temporary = name.strip_prefix('.').and_then(|rest| rest.strip_suffix(".tmp"));
         let ours = unfinished.contains(&temporary.unwrap_or(&name)) || temporary == Some(SETTINGS);
         // `lost+found` exists if the directory is the root of a file system.
-        if !ours && name != "lost+found" {
+        if !ours && name != "lost+found" && name != Directory::DRAFT {
             return Err(Error::Foreign { dir: dir.to_owned(), entry: name.into_owned() });
         }
     }

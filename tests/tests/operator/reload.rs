@@ -1,5 +1,8 @@
 //! Changes through the cluster file: reloads, stale files, unconfirmed changes and a restore.
 
+mod editor;
+mod first_file;
+
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
@@ -80,10 +83,7 @@ fn an_edit_makes_one_revision_and_a_stale_or_invalid_file_makes_none() -> Result
     assert!(cluster.cli(1, &["reload"])?.starts_with("nothing changed"));
     edit(&cluster, 1, "= 150", "= 160 # the faster host");
     assert_fails(cluster.cli(1, &["reload", "--confirm-within", "1h"]), &["nothing was applied"]);
-    assert_fails(
-        cluster.cli(1, &["reload"]),
-        &["- 192.168.1.102", "150 -> 160", "leasehold apply"],
-    );
+    assert_fails(cluster.cli(1, &["reload"]), &["- 192.168.1.102", "150 -> 160", "leasehold edit"]);
     cluster.cli(1, &["export", "--to-cluster-file"])?;
     assert!(read(&cluster, 1).contains("director.ds1.priority = 150 # the faster host"));
     assert!(cluster.nodes()[1].host.run("cat", &[&format!("{FILE}.~1~")])?.contains("= 160"));
@@ -91,7 +91,8 @@ fn an_edit_makes_one_revision_and_a_stale_or_invalid_file_makes_none() -> Result
     assert_fails(cluster.cli(1, &["reload"]), &["cluster.toml:", "1600"]);
     assert_eq!(revisions(&cluster)?, 3);
     edit(&cluster, 1, "= 1600", "= 160");
-    cluster.cli(1, &["reload"])?;
+    cluster.cli(1, &["reload", "-m", "the faster host"])?;
+    assert!(cluster.cli(0, &["history"])?.contains("the faster host"));
     let running = cluster.cli(0, &["export"])?;
     assert!(running.contains("= 160") && running.contains("1.102"), "{running}");
 
@@ -131,6 +132,24 @@ fn an_unconfirmed_change_is_rolled_back_even_if_the_leader_dies() -> Result<()> 
     observer.wait_for(VIP, Some(cluster.nodes()[survivor].port.mac), SOON)?;
     assert_fails(cluster.cli(survivor, &["confirm"]), &["was not confirmed within 8s"]);
     assert_eq!(observer.stop()?.duplicates(VIP, Returns::AtMost(1)), []);
+    Ok(())
+}
+
+#[test]
+fn a_file_that_is_corrected_after_a_rollback_reloads() -> Result<()> {
+    let cluster = serving()?;
+    let first = cluster.status(0).expect("a status")["cluster"]["revision"].to_string();
+    edit(&cluster, 0, "= 150", "= 160");
+    cluster.cli(0, &["reload"])?;
+    cluster.cli(1, &["rollback", &first])?;
+    edit(&cluster, 0, "= 88", "= 89");
+    assert_fails(cluster.cli(0, &["reload"]), &["nothing was applied", "leasehold edit"]);
+    edit(&cluster, 0, "= 160", "= 170");
+    cluster.cli(0, &["reload", "--confirm-within", "2s"])?;
+    cluster.eventually_prints(0, &["history"], "was not confirmed")?;
+    edit(&cluster, 0, "= 170", "= 170\ndirector.ds2.priority = 90");
+    cluster.cli(0, &["reload"])?;
+    assert!(cluster.cli(1, &["export"])?.contains("= 170"));
     Ok(())
 }
 

@@ -2,6 +2,7 @@
 //! configuration in the same file.
 
 mod arbiter;
+mod merge;
 mod rewrite;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::{Diagnostic, Place, document};
 
 pub use arbiter::{ArbiterSetting, S3Setting};
+pub use merge::{Conflict, Overlap, merge};
 pub use rewrite::rewrite;
 
 const DEFAULT_PORT: u16 = 7400;

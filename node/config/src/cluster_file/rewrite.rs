@@ -39,10 +39,27 @@ pub fn rewrite(text: &str, target: &str, settings: &[(&str, String)]) -> Result<
         Some(merged) => merged,
         None => format!("{}\n\n{target}", with_settings(section.parse()?).trim()),
     };
-    Ok(match text.contains("\r\n") {
-        true => merged.lines().flat_map(|line| [line, "\r\n"]).collect(),
-        false => merged,
-    })
+    Ok(with_line_ends_of(text, merged))
+}
+
+/// Like [`rewrite`], from the canonical form `base` of a whole file to a `target` that may be invalid.
+pub(super) fn carry_over(text: &str, base: &Item, target: &Item) -> Result<String, TomlError> {
+    let mut file: DocumentMut = text.parse()?;
+    merge(file.as_item_mut(), base, target);
+    let merged = with_line_ends_of(text, file.to_string());
+    let plain = DocumentMut::from(detached(target).into_table().unwrap_or_default()).to_string();
+    match [&merged, &plain].map(|text| canonical(&split(text).1)) {
+        [found, wanted] if found == wanted => Ok(merged),
+        [_, Some(wanted)] => rewrite(&merged, &wanted, &[]),
+        [_, None] => Ok(plain),
+    }
+}
+
+fn with_line_ends_of(model: &str, text: String) -> String {
+    match model.contains("\r\n") {
+        true => text.lines().flat_map(|line| [line, "\r\n"]).collect(),
+        false => text,
+    }
 }
 
 fn canonical(document: &str) -> Option<String> {
@@ -146,7 +163,7 @@ fn counterparts(items: &[Item], others: &[Item]) -> Vec<Option<usize>> {
     found
 }
 
-fn elements(list: &Item) -> Option<Vec<Item>> {
+pub(super) fn elements(list: &Item) -> Option<Vec<Item>> {
     match list.as_array_of_tables() {
         Some(tables) => Some(tables.iter().cloned().map(Item::Table).collect()),
         None => Some(list.as_array()?.iter().cloned().map(Item::Value).collect()),
@@ -189,7 +206,7 @@ fn gaps(array: &Array) -> Vec<String> {
 }
 
 /// A text that is equal for equal data, whatever the layout.
-fn content(item: &Item) -> String {
+pub(super) fn content(item: &Item) -> String {
     if let Some(table) = item.as_table_like() {
         let mut pairs =
             Vec::from_iter(table.iter().map(|(key, item)| format!("{key:?}={}", content(item))));

@@ -17,7 +17,8 @@ use toml::Value;
 use crate::document::codec::Shape;
 use crate::document::shape;
 
-const HIDDEN: &str = "(hidden)";
+/// What replaces a secret.
+pub const HIDDEN: &str = "(hidden)";
 
 /// The settings whose free text names an interface, a user, a file, a host or another item.
 const PUBLIC: &str = "interface interface_at interface_names dev iif oif bind_if label instance \

@@ -30,7 +30,7 @@ pub struct ClusterFile {
     pub section: String,
     pub arbiter: Option<ArbiterSetting>,
     pub secret_path: PathBuf,
-    has_secret_setting: bool,
+    pub(crate) has_secret_setting: bool,
     name: String,
     document: String,
 }

@@ -30,16 +30,26 @@ fn the_manuals_commands_add_a_vip_revert_it_and_restore_the_cluster() -> Result<
         ["timing.md", "changing.md"].map(|page| examples(page, "toml").remove(0));
     let edited = format!("{timing}{}{instance}", read());
 
-    fs::write(&file, &edited).expect("the file");
-    run(&site, &changing[0])?;
-    site.assert_waits(1, "2 of 2 instances served");
+    let new = site.path(0, "new.toml");
+    fs::write(&new, &edited).expect("a file");
+    let edit = |commands: &str| run(&site, &format!("export VISUAL='cp {new:?}'\n{commands}"));
+    let roll_back = || {
+        run(&site, &changing[1].replace("412", &first["revision"].to_string()))?;
+        site.assert_waits(1, "1 of 1 instances served");
+        run(&site, "VISUAL=true leasehold edit")
+    };
 
-    run(&site, &changing[1].replace("412", &first["revision"].to_string()))?;
-    site.assert_waits(1, "OK: 1 of 1 instances served");
+    edit(&changing[0])?;
+    site.assert_waits(1, "2 of 2 instances served");
+    roll_back()?;
     assert!(!read().contains(&added.to_string()), "{}", read());
 
+    edit(&changing[2])?;
+    site.assert_waits(1, "2 of 2 instances served");
+    roll_back()?;
+
     fs::write(&file, &edited).expect("the file");
-    run(&site, &changing[2])?;
+    run(&site, &changing[3])?;
 
     run(&site, &examples("recovery.md", "sh")[0])?;
     let backup = fs::read_to_string(site.path(0, "backup.toml")).expect("the backup");

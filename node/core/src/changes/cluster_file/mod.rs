@@ -3,6 +3,7 @@
 //! Each host remembers what its file held when it last matched the cluster. Comparing the file and the
 //! cluster with that record shows which of the two has changed, as in a three-way merge.
 
+mod members;
 mod settings;
 
 #[cfg(test)]
@@ -11,10 +12,15 @@ mod tests;
 use std::sync::Arc;
 
 use leasehold_model::{Config, Revision};
+use leasehold_node_config::cluster_file::Overlap;
 use leasehold_raft_core::state::State;
 use serde::{Deserialize, Serialize};
 
+pub use members::AgreedMembers;
 pub use settings::{Settings, TimingSetting};
+
+/// The author of the rollback of a change that was not confirmed in time.
+pub const AUTHOR_OF_TIMEOUT: &str = "the cluster";
 
 /// What a file asks for. A part that it leaves out matches anything.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +33,15 @@ impl Contents {
     fn matches(&self, state: &State, running: Settings) -> bool {
         self.config.as_ref().is_none_or(|config| *config == state.config)
             && self.settings.differing_from(running).is_empty()
+    }
+
+    /// Whether this file has every change that the cluster has had since `base`.
+    fn keeps_changes(&self, base: &Self, state: &State, running: Settings) -> bool {
+        let changed = running.limited_to(base.settings).differing_from(base.settings);
+        let configs = base.config.as_deref().zip(self.config.as_deref());
+        changed.differing_from(self.settings).is_empty()
+            && configs
+                .is_none_or(|(base, own)| Overlap::of([base, own, &state.config]) == Overlap::Whole)
     }
 
     /// The latest revision in the history that has this configuration.
@@ -42,7 +57,7 @@ pub enum Comparison {
     Matches,
     /// Only the cluster has changed.
     Outdated,
-    /// Only the file has changed. This is the only case in which a reload applies it.
+    /// The file has changed, and undoes nobody's change. Only in this case a reload applies it.
     Edited,
     /// Both have changed.
     Diverged,
@@ -59,6 +74,14 @@ pub struct LastMatch {
     revision: Revision,
     /// Until the first match: a file that may have matched a revision that the history has dropped.
     first_seen: Option<Contents>,
+    /// The file, while it equals a later revision that was replaced before this member compared them.
+    #[serde(default)]
+    missed: Option<Contents>,
+    #[serde(default)]
+    pub members: AgreedMembers,
+    /// Whether the file has ever had its secret. A cluster that was built by commands needs none.
+    #[serde(default)]
+    pub had_secret: bool,
 }
 
 impl LastMatch {
@@ -70,8 +93,15 @@ impl LastMatch {
         Self { first_seen: may_be_dropped.then(|| file.clone()), ..Self::default() }
     }
 
+    /// What the file held before any edit that is not applied. `None` if it has never matched.
+    #[must_use]
+    pub fn base(&self) -> Option<&Contents> {
+        self.missed.as_ref().or(self.contents.as_ref()).or(self.first_seen.as_ref())
+    }
+
     /// Also records a match.
     pub fn compare(&mut self, file: &Contents, state: &State, running: Settings) -> Comparison {
+        self.missed = None;
         if file.matches(state, running) {
             let matched = self.contents.get_or_insert_default();
             (matched.settings, self.first_seen) = (file.settings, None);
@@ -85,8 +115,9 @@ impl LastMatch {
         if self.contents.is_none()
             && let Some(revision) = file.find_in(state).filter(|found| *found < state.revision)
         {
-            *self = Self { contents: Some(file.clone()), revision, first_seen: None };
+            (self.contents, self.revision, self.first_seen) = (Some(file.clone()), revision, None);
         }
+        self.follow_rollback(file, state);
         let Some(matched) = &self.contents else {
             let is_untouched = self.first_seen.as_ref() == Some(file);
             return if is_untouched { Comparison::Unknown } else { Comparison::NeverMatched };
@@ -101,10 +132,33 @@ impl LastMatch {
             Comparison::Outdated
         } else if matched.config.is_none() && file.config.is_some() && state.revision.0 > 0 {
             Comparison::NeverMatched
-        } else if !matched.matches(state, running) || file.find_in(state).is_some_and(was_undone) {
+        } else if file.find_in(state).is_some_and(was_undone) {
+            self.missed = Some(Contents { config: file.config.clone(), ..matched });
             Comparison::Diverged
-        } else {
+        } else if matched.matches(state, running) || file.keeps_changes(&matched, state, running) {
             Comparison::Edited
+        } else {
+            Comparison::Diverged
+        }
+    }
+
+    /// If the file's last change was rolled back and the file is now corrected, the edit counts from
+    /// the restored revision. After a rollback by hand, an edit of other settings is no correction:
+    /// it would bring back all that somebody has rejected.
+    fn follow_rollback(&mut self, file: &Contents, state: &State) {
+        let matched = self.contents.as_mut().and_then(|contents| contents.config.as_mut());
+        let before = state.revisions().rev().find(|past| past.revision < self.revision);
+        let (Some(matched), Some(edited), Some(before)) = (matched, &file.config, before) else {
+            return;
+        };
+        if edited == matched || *matched == state.config || *before.config != state.config {
+            return;
+        }
+        let origin = state.current_revision().origin;
+        if origin.is_some_and(|origin| origin.note.author == AUTHOR_OF_TIMEOUT)
+            || Overlap::of([matched, edited, &state.config]) != Overlap::None
+        {
+            (*matched, self.revision) = (state.config.clone(), before.revision);
         }
     }
 }

@@ -85,6 +85,12 @@ impl Settings {
         Self { timing: other.timing.and(self.timing), quorum: other.quorum.and(self.quorum) }
     }
 
+    /// These settings, and those of `other` that they lack.
+    #[must_use]
+    pub fn or(self, other: Self) -> Self {
+        Self { timing: self.timing.or(other.timing), quorum: self.quorum.or(other.quorum) }
+    }
+
     #[must_use]
     pub fn is_empty(self) -> bool {
         self == Self::default()

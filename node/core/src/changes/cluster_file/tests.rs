@@ -38,7 +38,12 @@ impl Host {
     }
 
     fn apply(&mut self, version: usize) {
-        let command = Command::apply_whole(config(version), None, Note::default());
+        self.apply_as("root", config(version));
+    }
+
+    fn apply_as(&mut self, author: &str, config: Config) {
+        let note = Note { author: author.to_owned(), ..Note::default() };
+        let command = Command::apply_whole(config, None, note);
         self.state.apply(self.state.applied + 1, &Entry { at_unix_ms: 0, command });
     }
 
@@ -65,6 +70,42 @@ fn a_late_reload_does_not_repeat_an_edit_that_was_rolled_back() {
     host.apply(1);
     assert_eq!(host.compare(&file(1)), Matches);
     assert_eq!([2, 3].map(|version| host.compare(&file(version))), [Diverged, Edited]);
+    host.compare(&file(2));
+    assert_eq!(host.last_match.unwrap().base(), Some(&file(2)));
+}
+
+/// The file of `version`, with an edit of another setting.
+fn with_priority(version: usize) -> Contents {
+    let mut config = config(version);
+    config.instances.values_mut().for_each(|instance| instance.priority = 7);
+    Contents { config: Some(Arc::new(config)), ..Contents::default() }
+}
+
+#[test]
+fn a_file_that_is_corrected_after_a_rollback_is_an_edit() {
+    for (author, other_edit) in [("root", Diverged), (AUTHOR_OF_TIMEOUT, Edited)] {
+        let mut host = Host::after([1, 2]);
+        host.compare(&file(2));
+        host.apply_as(author, config(1));
+        let found = [file(2), with_priority(2), file(3), file(2)].map(|file| host.compare(&file));
+        assert_eq!(found, [Outdated, other_edit, Edited, Diverged], "{author}");
+    }
+}
+
+#[test]
+fn a_correction_does_not_undo_a_change_that_followed_the_rollback() {
+    let mut host = Host::after([1, 2]);
+    host.compare(&file(2));
+    [1, 4].into_iter().for_each(|version| host.apply(version));
+    assert_eq!(host.compare(&file(3)), Diverged);
+}
+
+#[test]
+fn a_file_that_has_the_clusters_change_too_is_an_edit() {
+    let mut host = Host::after([1]);
+    host.compare(&file(1));
+    host.apply(2);
+    assert_eq!([1, 2].map(|version| host.compare(&with_priority(version))), [Diverged, Edited]);
 }
 
 #[test]

@@ -103,7 +103,7 @@ impl Control for ControlService {
         if self.view.is_director {
             self.config.allow_preflight(&request)?;
         }
-        self.config.reload_file(&author, request.get_ref().dry_run).await.map(Response::new)
+        self.config.reload_file(&author, request.get_ref()).await.map(Response::new)
     }
 
     async fn compare_cluster_file(

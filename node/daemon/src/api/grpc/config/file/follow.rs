@@ -13,7 +13,7 @@ use leasehold_raft::state::State;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 
-use super::reload::EITHER_WAY;
+use super::reload::{CHOOSE, MERGE};
 use super::{LocalFile, Reading};
 use crate::api::grpc::config::ConfigService;
 use crate::api::grpc::config::apply::ClusterChange;
@@ -85,8 +85,13 @@ fn condition_of(error: anyhow::Error) -> Condition {
 impl ConfigService {
     /// Applies the file if the cluster is new. The error says where the cluster falls short of the file.
     async fn complete_cluster(&self, reading: &Reading, apply_by: Instant) -> anyhow::Result<()> {
-        let (Reading { file, state, compared }, owned) = (reading, reading.file.clone());
-        tokio::task::spawn_blocking(move || owned.secret()).await??;
+        let (Reading { file, state, compared, had_secret }, owned) =
+            (reading, reading.file.clone());
+        // Only a host that joins needs the secret, so members that joined with tokens may have none.
+        let awaits_host = file.members.iter().any(|host| state.node_named(&host.name).is_none());
+        if *had_secret || file.has_secret_setting || awaits_host {
+            tokio::task::spawn_blocking(move || owned.secret()).await??;
+        }
         let is_due = not_joined(&file.members, state).is_empty() || Instant::now() >= apply_by;
         if is_due && is_first(reading) {
             let (contents, _) = compared.as_ref().map_err(RefusedFile::clone)?;
@@ -147,13 +152,13 @@ fn difference(path: &Path, reading: &Reading) -> Option<Condition> {
         Ok((_, Comparison::Edited)) => condition(format!("{path} was edited, and is not applied")),
         Ok((_, Comparison::Outdated | Comparison::Unknown)) => {
             condition(format!("the cluster has changed since {path} matched it"))
-                .with_remedy("before you edit it, run `leasehold export --to-cluster-file` there")
+                .with_remedy("make your next change there with `leasehold edit`, which updates it")
                 .with_severity(Severity::Notice)
         }
-        Ok((_, Comparison::Diverged | Comparison::NeverMatched)) => {
-            condition(format!("{path} differs from what runs"))
-                .with_remedy(format!("on that member, {EITHER_WAY}"))
-        }
+        Ok((_, Comparison::Diverged)) => condition(format!("{path} differs from what runs"))
+            .with_remedy(format!("on that member, {MERGE}")),
+        Ok((_, Comparison::NeverMatched)) => condition(format!("{path} differs from what runs"))
+            .with_remedy(format!("on that member, {CHOOSE}")),
         Err(refused) => Condition::new(Code::FileNotApplied, refused.problem()),
     })
 }

@@ -17,6 +17,7 @@ use leasehold_raft::state::State;
 use tokio::sync::{Notify, watch};
 
 use crate::api::grpc::config::ConfigService;
+use crate::api::grpc::config::settings::cluster_section;
 use crate::member::cluster_file::{self, ClusterFile};
 use crate::member::refused_file::RefusedFile;
 
@@ -50,6 +51,7 @@ struct Reading {
     state: Arc<State>,
     /// An error if the rest of the file is invalid.
     compared: Result<(Contents, Comparison), RefusedFile>,
+    had_secret: bool,
 }
 
 impl LocalFile {
@@ -75,6 +77,7 @@ impl LocalFile {
         let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         let Cache { parsed, last_match, saved } = &mut *cache;
         let text = cluster_file::read_text(&self.path)?;
+        let is_edited = parsed.as_ref().is_some_and(|parsed| parsed.text != text);
         let parsed = match parsed {
             Some(parsed) if parsed.text == text => parsed,
             other => {
@@ -87,6 +90,9 @@ impl LocalFile {
         let compared = parsed.contents.clone().map(|contents| {
             let record = last_match.get_or_insert_with(|| LastMatch::assume(&contents, &state));
             let comparison = record.compare(&contents, &state, Settings::of(&state, raft.timing()));
+            let joined = cluster_section(&state, raft.timing()).members();
+            record.members.record(&parsed.file.members, &joined, is_edited);
+            record.had_secret |= parsed.file.secret_path.exists();
             (contents, comparison)
         });
         // On a full disk the next reading tries again. An older record only refuses more reloads.
@@ -95,7 +101,8 @@ impl LocalFile {
         {
             saved.clone_from(last_match);
         }
-        Ok(Reading { file: parsed.file.clone(), state, compared })
+        let had_secret = last_match.as_ref().is_some_and(|record| record.had_secret);
+        Ok(Reading { file: parsed.file.clone(), state, compared, had_secret })
     }
 }
 

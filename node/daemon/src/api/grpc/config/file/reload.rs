@@ -5,7 +5,7 @@ use std::sync::Arc;
 use leasehold_model::Revision;
 use leasehold_node_core::changes::cluster_file::{Comparison, Contents, Settings};
 use leasehold_node_core::changes::plan;
-use leasehold_proto::control::ApplyResponse;
+use leasehold_proto::control::{ApplyResponse, ReloadRequest};
 use tokio::signal::unix::{SignalKind, signal};
 use tonic::{Code, Status};
 
@@ -17,8 +17,13 @@ use crate::api::grpc::config::validate;
 use crate::member::cluster_file::ClusterFile;
 use crate::member::refused_file::RefusedFile;
 
-pub(super) const EITHER_WAY: &str = "see `leasehold diff`, and run `leasehold apply --keep-serving` \
-    to use the file, or `leasehold export --to-cluster-file` to keep what runs";
+/// The remedy if both the file and the cluster have changed.
+pub(super) const MERGE: &str = "run `leasehold edit`, which merges the file with what runs";
+
+/// The remedy if there is no common base for a merge.
+pub(super) const CHOOSE: &str = "see `leasehold diff`; to keep what runs, run `leasehold export \
+    --to-cluster-file`; to use the file, which removes whatever it lacks, run `leasehold apply \
+    --keep-serving`";
 
 /// How much of a difference a refusal shows. gRPC clients limit an error to a few kilobytes.
 const LINES_SHOWN: usize = 20;
@@ -37,7 +42,7 @@ pub(crate) async fn on_sighup(service: ConfigService) -> std::io::Result<()> {
     let mut hangups = signal(SignalKind::hangup())?;
     while hangups.recv().await.is_some() {
         // The result is in the log.
-        drop(service.reload_file("SIGHUP", false).await);
+        drop(service.reload_file("SIGHUP", &ReloadRequest::default()).await);
     }
     Ok(())
 }
@@ -47,12 +52,14 @@ impl ConfigService {
     pub(crate) async fn reload_file(
         &self,
         author: &str,
-        dry_run: bool,
+        request: &ReloadRequest,
     ) -> Result<ApplyResponse, Status> {
+        validate::message(&request.message)?;
+        let dry_run = request.dry_run;
         let arbiter = self.reload_arbiter(dry_run).await;
-        let result = match self.try_reload(author, dry_run).await {
+        let result = match self.try_reload(author, request).await {
             // Another change came first. It may be the same edit, reloaded on another host.
-            Err(status) if status.code() == Code::Aborted => self.try_reload(author, dry_run).await,
+            Err(status) if status.code() == Code::Aborted => self.try_reload(author, request).await,
             result => result,
         };
         let result = match arbiter {
@@ -86,7 +93,11 @@ impl ConfigService {
         })
     }
 
-    async fn try_reload(&self, author: &str, dry_run: bool) -> Result<ApplyResponse, Status> {
+    async fn try_reload(
+        &self,
+        author: &str,
+        request: &ReloadRequest,
+    ) -> Result<ApplyResponse, Status> {
         let unchanged = |summary, warnings| {
             let revision = self.state().revision.0;
             Ok(ApplyResponse { revision, summary, warnings, ..ApplyResponse::default() })
@@ -98,7 +109,7 @@ impl ConfigService {
             );
         }
         let local = self.file.as_ref().ok_or_else(no_file)?;
-        let Reading { file, state, compared } = self.read_when_caught_up(local).await?;
+        let Reading { file, state, compared, .. } = self.read_when_caught_up(local).await?;
         let (contents, comparison) = compared.map_err(|refused| refused.to_status())?;
         let (path, revision) = (local.path.display(), state.revision);
         if comparison != Comparison::Outdated && contents.config.is_some() {
@@ -110,15 +121,17 @@ impl ConfigService {
             }
             Comparison::Matches => format!("{path} equals revision {revision}"),
             Comparison::Outdated => {
-                format!("{path} was not edited, but the cluster has changed; {EITHER_WAY}")
+                format!(
+                    "{path} was not edited, but the cluster has changed; `leasehold edit` updates it"
+                )
             }
             Comparison::Diverged => {
                 let why = format!("the cluster was changed since {path} last matched it");
-                return Err(self.refuse_with_difference(&why, &contents));
+                return Err(self.refuse_with_difference(&why, MERGE, &contents));
             }
             Comparison::NeverMatched | Comparison::Unknown => {
                 let why = format!("this member has never seen {path} match the cluster");
-                return Err(self.refuse_with_difference(&why, &contents));
+                return Err(self.refuse_with_difference(&why, CHOOSE, &contents));
             }
             Comparison::Edited => {
                 self.require_upgraded_cluster()?;
@@ -134,9 +147,12 @@ impl ConfigService {
                     file: Some(file),
                     if_revision: Some(revision),
                     author: author.to_owned(),
-                    message: format!("reload on {}", self.view.name),
+                    message: match request.message.as_str() {
+                        "" => format!("reload on {}", self.view.name),
+                        given => given.to_owned(),
+                    },
                     keep_serving: true,
-                    dry_run,
+                    dry_run: request.dry_run,
                     ..ClusterChange::default()
                 };
                 return self.apply_change(&change).await;
@@ -155,7 +171,7 @@ impl ConfigService {
         reading.map_err(to_status)?.ok_or_else(no_file)
     }
 
-    fn refuse_with_difference(&self, why: &str, file: &Contents) -> Status {
+    fn refuse_with_difference(&self, why: &str, remedy: &str, file: &Contents) -> Status {
         let running = self.state().config.clone();
         let changes = file.config.iter().flat_map(|config| plan::changes(&running, config));
         let changes: String = changes.map(|change| without_secrets(change).to_string()).collect();
@@ -168,7 +184,7 @@ impl ConfigService {
             .collect();
         let more = if lines.next().is_some() { "\n  and more" } else { "" };
         Status::failed_precondition(format!(
-            "{why}, so nothing was applied; {EITHER_WAY}\nthe file would change:{shown}{more}"
+            "{why}, so nothing was applied; {remedy}\nthe file would change:{shown}{more}"
         ))
     }
 }

@@ -1,0 +1,85 @@
+//! The private folder that keeps an edit until it is applied or discarded.
+
+use std::fs::{self, DirBuilder, File, TryLockError};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, ensure};
+
+use super::update::Base;
+use crate::commands::cluster_file::temporary_file;
+use crate::commands::config;
+
+const TEXT: &str = "cluster.toml";
+const BASE: &str = "base.json";
+
+pub(super) struct Draft {
+    folder: PathBuf,
+    /// The lock ends with the process.
+    _lock: File,
+}
+
+impl Draft {
+    /// Fails if another command has the folder.
+    pub(super) fn lock(folder: PathBuf) -> anyhow::Result<Self> {
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(&folder);
+        let lock = created.and_then(|()| File::open(&folder));
+        let lock = lock.with_context(|| format!("creating {}", folder.display()))?;
+        let is_locked = match lock.try_lock() {
+            // The last holder may have removed the folder since it was opened.
+            Ok(()) => {
+                fs::metadata(&folder).ok().map(|now| now.ino()) == Some(lock.metadata()?.ino())
+            }
+            Err(TryLockError::WouldBlock) => false,
+            Err(TryLockError::Error(error)) => return Err(error).context("locking the draft"),
+        };
+        ensure!(is_locked, "another `leasehold edit` is running on this host; finish that first");
+        Ok(Self { folder, _lock: lock })
+    }
+
+    /// The file that the editor opens.
+    pub(super) fn path(&self) -> PathBuf {
+        self.folder.join(TEXT)
+    }
+
+    pub(super) fn text(&self) -> anyhow::Result<String> {
+        config::read(&self.path())
+    }
+
+    pub(super) fn base(&self) -> anyhow::Result<Base> {
+        let path = self.folder.join(BASE);
+        let read = || anyhow::Ok(serde_json::from_slice(&fs::read(&path)?)?);
+        read().with_context(|| format!("reading {}", path.display()))
+    }
+
+    pub(super) fn set_text(&self, text: &str) -> anyhow::Result<()> {
+        write(&self.folder, TEXT, text)
+    }
+
+    pub(super) fn set_base(&self, base: &Base) -> anyhow::Result<()> {
+        write(&self.folder, BASE, &serde_json::to_string(base)?)
+    }
+
+    /// Removes the draft, but not what an editor that died has saved beside it.
+    pub(super) fn forget(self) {
+        for name in [TEXT, BASE] {
+            drop(fs::remove_file(self.folder.join(name)));
+        }
+        drop(fs::remove_dir(&self.folder));
+    }
+
+    /// Also removes the editor's copies, since they may have secrets.
+    pub(super) fn remove(self) -> anyhow::Result<()> {
+        fs::remove_dir_all(&self.folder)
+            .with_context(|| format!("removing {}", self.folder.display()))
+    }
+}
+
+fn write(folder: &Path, name: &str, text: &str) -> anyhow::Result<()> {
+    let path = folder.join(name);
+    let write = || {
+        temporary_file(folder, text)?.persist(&path)?;
+        File::open(folder)?.sync_all()
+    };
+    write().with_context(|| format!("writing {}", path.display()))
+}
