@@ -122,7 +122,7 @@ fn an_edit_follows_a_rollback_and_the_members_and_needs_a_quorum() -> Result<()>
     cluster.eventually_prints(0, &["history"], "was not confirmed")?;
     let witness = cluster.nodes()[WITNESS].name.clone();
     cluster.stop(WITNESS)?;
-    cluster.eventually_prints(0, &["member", "remove", &witness], "")?;
+    cluster.cli(0, &["member", "remove", &witness])?;
     let said = edit_with(&cluster, 0, "", "sed -i '/^profile/a quorum = \"fixed\"' $1");
     assert_has(&said, &["quorum: auto -> fixed", "exit 0"]);
     let file = read(&cluster, 0);

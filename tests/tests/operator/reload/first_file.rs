@@ -1,5 +1,7 @@
 //! A cluster that was built by commands: it is edited without a file, and is then given files.
 
+use std::fs;
+
 use leasehold_lab::Result;
 use leasehold_tests::{Folder, INSTANCE, serving};
 
@@ -14,7 +16,7 @@ fn a_cluster_without_files_is_edited_and_given_files_without_a_secret() -> Resul
 
     let folder = Folder::writable();
     let certificate = folder.join("desk.pem").display().to_string();
-    cluster.cli(0, &["certificate", "create", "desk", "--out", &certificate])?;
+    fs::write(&certificate, cluster.cli(0, &["member", "certificate", "desk"])?).expect("a file");
     let remote = format!("--connect {} --certificate {certificate}", cluster.peer_address(1)?);
     let said = edit_with(&cluster, 0, &remote, "sed -i 's/= 120/= 130/' $1");
     assert_has(&said, &["120 -> 130", "exit 0"]);
