@@ -155,9 +155,9 @@ impl LastMatch {
             return;
         }
         let origin = state.current_revision().origin;
-        if origin.is_some_and(|origin| origin.note.author == AUTHOR_OF_TIMEOUT)
-            || Overlap::of([matched, edited, &state.config]) != Overlap::None
-        {
+        let has_timed_out = origin.is_some_and(|origin| origin.note.author == AUTHOR_OF_TIMEOUT)
+            && state.revisions().rev().nth(1).is_some_and(|past| past.config == matched);
+        if has_timed_out || Overlap::of([matched, edited, &state.config]) != Overlap::None {
             (*matched, self.revision) = (state.config.clone(), before.revision);
         }
     }

@@ -98,6 +98,8 @@ fn a_correction_does_not_undo_a_change_that_followed_the_rollback() {
     host.compare(&file(2));
     [1, 4].into_iter().for_each(|version| host.apply(version));
     assert_eq!(host.compare(&file(3)), Diverged);
+    host.apply_as(AUTHOR_OF_TIMEOUT, config(1));
+    assert_eq!(host.compare(&with_priority(2)), Diverged);
 }
 
 #[test]

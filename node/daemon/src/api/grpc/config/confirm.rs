@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use leasehold_model::Revision;
+use leasehold_node_core::changes::cluster_file::AUTHOR_OF_TIMEOUT;
 use leasehold_proto::control::{ConfirmRequest, Done};
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::node::RaftNode;
@@ -74,7 +75,7 @@ pub(crate) async fn revert_when_due(raft: RaftNode, incarnation: u64) -> Option<
         let has_ended = |state: &State| waiting(state) != Some((revision, within));
         let shown = humantime::format_duration(within);
         let message = format!("rollback: revision {revision} was not confirmed within {shown}");
-        let note = Note { author: "the cluster".to_owned(), message, bytes: 0 };
+        let note = Note { author: AUTHOR_OF_TIMEOUT.to_owned(), message, bytes: 0 };
         let mut pause = match inherited.take().filter(|(found, _)| *found == revision) {
             Some((_, until)) => within.min(Duration::from_millis(until.saturating_sub(unix_ms()))),
             None => within,
