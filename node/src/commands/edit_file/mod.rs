@@ -200,10 +200,7 @@ impl Session<'_> {
             return out::data(&format!("the file is saved; revision {} stays", answer.revision));
         }
         revisions::print_applied(&answer, SUBJECT, dry_run, output.json)?;
-        if let Some(time) = confirm_within.filter(|_| answer.changed && !dry_run) {
-            let time = humantime::format_duration(time);
-            out::note(&format!("it is rolled back in {time}, unless you run `leasehold confirm`"));
-        }
+        keep_serving::note_deadline(confirm_within, &answer, dry_run);
         Ok(())
     }
 
@@ -292,7 +289,8 @@ impl Session<'_> {
     fn reload_file(&self, answer: &mut ApplyResponse) {
         // If this call fails, the daemon's next poll does the same.
         drop(cluster_file::compare(self.target, answer.revision));
-        if answer.changed && self.args.confirm_within.is_some() {
+        // A reload is refused while a change waits for confirmation.
+        if self.args.confirm_within.is_some() {
             return;
         }
         match self.target.ask(async |mut client| client.reload(ReloadRequest::default()).await) {

@@ -11,7 +11,7 @@ use super::{FILE, edit, read};
 #[test]
 fn a_cluster_without_files_is_edited_and_given_files_without_a_secret() -> Result<()> {
     let (mut cluster, _) = serving()?;
-    let said = edit_with(&cluster, 0, "", "sed -i '/^interface/a priority = 120' $1");
+    let said = edit_with(&cluster, 0, "", "sed -i 's/priority = 100/priority = 120/' $1");
     assert_has(&said, &["100 -> 120", "exit 0"]);
 
     let folder = Folder::writable();

@@ -77,7 +77,7 @@ fn a_late_reload_does_not_repeat_an_edit_that_was_rolled_back() {
 /// The file of `version`, with an edit of another setting.
 fn with_priority(version: usize) -> Contents {
     let mut config = config(version);
-    config.instances.values_mut().for_each(|instance| instance.priority = 7);
+    config.instances.values_mut().for_each(|instance| instance.priority = Some(7));
     Contents { config: Some(Arc::new(config)), ..Contents::default() }
 }
 
