@@ -1,5 +1,6 @@
 //! Load balancing with IPVS and nftables, and the health of real servers.
 
+mod by_commands;
 mod checks;
 mod handover;
 mod host_libraries;

@@ -22,6 +22,7 @@ mod notify;
 mod refusals;
 mod reload;
 mod revisions;
+mod safeguards;
 mod signals;
 mod slips;
 mod status;

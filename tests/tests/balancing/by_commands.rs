@@ -1,0 +1,58 @@
+//! The walk of docs/commands.md, with clients, directors and real servers on one network.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use leasehold_lab::cluster::{Cluster, instance};
+use leasehold_lab::peers::web::{self, Web};
+use leasehold_lab::{Host, Result, site};
+use leasehold_tests::{INSTANCE, examples};
+
+#[test]
+fn the_manual_leads_from_three_hosts_to_a_balanced_service() -> Result<()> {
+    let blocks: [String; 5] = examples("commands.md", "sh").try_into().expect("five blocks");
+    let [setup, forwarding, service, change, failover] = blocks;
+    // `setup` has tests of its own, so this test begins with what it leaves.
+    let vip = setup.trim().strip_prefix("leasehold setup ds1 ds2 ds3 --vip ").expect(&setup);
+    let vip: IpAddr = vip.parse().expect(vip);
+    let cluster = Cluster::start(&site::plan("192.168.1.0/24", "eth0")?)?;
+    cluster.apply("toml", &(instance(INSTANCE, 51, &[vip]) + "director.ds1.priority = 150\n"))?;
+    cluster.settled_on(INSTANCE, 0)?;
+    let mut servers = Vec::new();
+    for nth in [11, 12] {
+        let host = Host::new(&format!("web{nth}"))?;
+        cluster.lan.attach(&host, "eth0", nth)?;
+        servers.push((Web::start(&host)?, host));
+    }
+    let run = |line: &str| cluster.cli(2, &Vec::from_iter(line.split(' ').skip(1)));
+    let both_serve = || {
+        let seen = RefCell::new(BTreeSet::new());
+        cluster.wait_for("a reply from each real server", |all| {
+            let reply = all.client.enter(|| web::get(vip, Duration::from_secs(2))).ok()?.ok()?;
+            seen.borrow_mut().insert(reply.1);
+            (seen.borrow().len() == 2).then_some(())
+        })
+    };
+
+    for node in cluster.nodes() {
+        node.host.run("sh", &["-ec", &format!("mkdir -p /etc/sysctl.d\n{forwarding}")])?;
+    }
+    service.lines().try_for_each(|line| run(line).map(drop))?;
+    both_serve()?;
+
+    change.lines().try_for_each(|line| run(line).map(drop))?;
+    assert!(run("leasehold vs list")?.contains("192.168.1.11:80 weight=3"));
+
+    let lines: [&str; 3] = Vec::from_iter(failover.lines()).try_into().expect("three commands");
+    let [drain, explain, undrain] = lines;
+    run(drain)?;
+    let holder =
+        cluster.wait_for("another holder", |all| all.holder(INSTANCE).filter(|nth| *nth != 0))?;
+    both_serve()?;
+    assert!(run(explain)?.contains(&cluster.nodes()[holder].name));
+    run(undrain)?;
+    cluster.settled_on(INSTANCE, 0)?;
+    both_serve()
+}

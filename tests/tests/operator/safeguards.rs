@@ -1,0 +1,138 @@
+//! The editing commands, `rollback` and overrides are tried like a file, and can be taken back.
+
+use std::net::TcpListener;
+
+use leasehold_lab::Result;
+use leasehold_lab::cluster::Cluster;
+use leasehold_tests::{INSTANCE, serving};
+
+use super::keep_serving::said;
+
+const POOL: &str = "192.168.1.100:80";
+
+/// Runs `command` on ds2, and requires each of `parts` in what it says.
+fn expect(cluster: &Cluster, command: &str, reply: Option<&str>, parts: &[&str]) -> Result<()> {
+    let output = said(&cluster.member_cli(1), command, reply)?;
+    assert!(parts.iter().all(|part| output.contains(part)), "{command}: {output}");
+    Ok(())
+}
+
+fn revision(cluster: &Cluster) -> Result<String> {
+    let history = cluster.cli(0, &["history", "--limit", "1"])?;
+    Ok(history.lines().nth(1).and_then(|row| row.split(' ').next()).expect(&history).to_owned())
+}
+
+fn set_forwarding(cluster: &Cluster, setting: &str, value: &str) -> Result<()> {
+    cluster.nodes().iter().try_for_each(|node| node.host.sysctl(setting, value))
+}
+
+#[test]
+fn edits_and_rollbacks_keep_a_vip_served() -> Result<()> {
+    let (cluster, _) = serving()?;
+    let script = |command: &str, parts: &[&str]| expect(&cluster, command, None, parts);
+    let refused = ["of VI_1 would go down", "leave out --keep-serving", "exit 1"];
+    let good = revision(&cluster)?;
+    script("instance set VI_1 interface=eht0 --keep-serving", &refused)?;
+    assert_eq!(revision(&cluster)?, good);
+
+    script(
+        "endpoint add closed url=tcp://localhost:9 --keep-serving",
+        &["track_endpoint+=closed"],
+    )?;
+    script("instance set VI_1 track_endpoint+=closed --keep-serving", &refused)?;
+    script("script add passes script=/bin/true", &["exit 0"])?;
+    script("instance set VI_1 track_script+=passes --keep-serving", &["exit 0"])?;
+    script("script set passes script=/bin/false --keep-serving", &refused)?;
+    script("script list", &["passes script=/bin/true"])?;
+
+    script("instance set VI_1 interface=eht0", &["down: 192.168.1.100", "exit 0"])?;
+    let bad = revision(&cluster)?;
+    expect(&cluster, "rollback", Some("y"), &["is now active", "exit 0"])?;
+    cluster.wait_for_holder(INSTANCE)?;
+    expect(&cluster, "rollback", Some("y"), &["is itself a rollback", "exit 1"])?;
+    script(&format!("rollback {bad} --keep-serving"), &refused)?;
+    script(&format!("rollback {good} --keep-serving"), &["is now active", "exit 0"])?;
+    script("instance rm VI_1 --allow-empty --keep-serving", &["does not prevent", "exit 0"])
+}
+
+#[test]
+fn unconfirmed_edits_and_rollbacks_are_taken_back() -> Result<()> {
+    let (cluster, _) = serving()?;
+    let script = |command: &str, parts: &[&str]| expect(&cluster, command, None, parts);
+    let first = revision(&cluster)?;
+    script("instance set VI_1 priority=120 --confirm-within 1h", &["rolled back in 1h"])?;
+    script("instance set VI_1 priority=121 --keep-serving", &["waits for confirmation"])?;
+    script("confirm", &["is confirmed"])?;
+    for change in ["instance set VI_1 priority=130", &format!("rollback {first}")] {
+        script(&format!("{change} --confirm-within 1s"), &["is now active", "exit 0"])?;
+        cluster.eventually_prints(0, &["history", "--limit", "1"], "was not confirmed")?;
+        script("instance list", &["priority=120"])?;
+    }
+    expect(&cluster, "rollback", Some("y"), &["is itself a rollback", "exit 1"])
+}
+
+#[test]
+fn the_last_usable_real_server_is_kept() -> Result<()> {
+    let (cluster, _) = serving()?;
+    set_forwarding(&cluster, "net.ipv4.ip_forward", "1")?;
+    let script = |command: &str, parts: &[&str]| expect(&cluster, command, None, parts);
+    script(&format!("vs add {POOL}"), &["exit 0"])?;
+    let reals = ["192.168.1.8", "192.168.1.9"];
+    for real in reals {
+        script(&format!("rs add {POOL} {real}"), &["has no check", "source_nat=true", "exit 0"])?;
+    }
+    // This real server is in service, but of no use.
+    script(
+        &format!("rs add {POOL} 192.168.1.7 check=tcp retry=0 connect_timeout=0.3"),
+        &["exit 0"],
+    )?;
+    for director in 0..3 {
+        cluster.eventually_prints(director, &["rs", "list"], "down")?;
+    }
+
+    let outputs = std::thread::scope(|scope| {
+        let drains = [0, 1].map(|nth| {
+            let (cli, real) = (cluster.member_cli(nth), reals[nth]);
+            scope.spawn(move || said(&cli, &format!("rs drain {POOL} {real} --keep-serving"), None))
+        });
+        drains.into_iter().map(|drain| drain.join().expect("no panic")).collect::<Result<Vec<_>>>()
+    })?;
+    let refused: Vec<_> = (0..2).filter(|nth| outputs[*nth].contains("last usable")).collect();
+    assert_eq!(refused.len(), 1, "{outputs:?}");
+
+    let last = format!("{POOL} {}", reals[refused[0]]);
+    for command in ["disable RS", "weight RS 0", "set RS weight=0", "rm RS"] {
+        let command = format!("rs {}", command.replace("RS", &last));
+        script(&format!("{command} --keep-serving"), &["would go down", "exit 1"])?;
+        expect(&cluster, &command, Some("n"), &["would go down", "anyway?", "exit 1"])?;
+    }
+    expect(&cluster, &format!("rs drain {last}"), Some("y"), &["anyway?", "exit 0"])?;
+    script(&format!("rs enable {last}"), &["(drain) is removed"])?;
+    script(&format!("rs drain {last}"), &["takes no new connections", "exit 0"])
+}
+
+#[test]
+fn nat_without_forwarding_may_not_take_a_served_port() -> Result<()> {
+    let (cluster, _) = serving()?;
+    let script = |command: &str, parts: &[&str]| expect(&cluster, command, None, parts);
+    script("instance set VI_1 virtual_ipaddress_excluded=fd00::100/64", &["exit 0"])?;
+    cluster.wait_for_holder(INSTANCE)?;
+    let listen = || TcpListener::bind("[::]:80").expect("a free port");
+    let _listeners: Vec<_> =
+        cluster.nodes().iter().map(|node| node.host.enter(listen)).collect::<Result<_>>()?;
+    for (vip, real, setting) in [
+        ("192.168.1.100", "10.0.0.8", "net.ipv4.ip_forward"),
+        ("[fd00::100]", "[fd01::8]", "net.ipv6.conf.all.forwarding"),
+    ] {
+        set_forwarding(&cluster, setting, "0")?;
+        let add = |port, option| {
+            format!("vs add '{vip}:{port}' 'real_server={{address=\"{real}:80\"}}' {option}")
+        };
+        script(&add(80, "--dry-run"), &[setting, "exit 0"])?;
+        script(&add(80, "--keep-serving"), &["would go down", setting, "exit 1"])?;
+        script(&add(81, "--keep-serving --dry-run"), &[setting, "exit 0"])?;
+        set_forwarding(&cluster, setting, "1")?;
+        script(&add(80, "--keep-serving"), &["is now active", "exit 0"])?;
+    }
+    Ok(())
+}
