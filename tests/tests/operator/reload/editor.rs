@@ -21,7 +21,7 @@ fn run(cluster: &Cluster, host: usize, command: &str, script: &str, typed: Optio
         |typed| format!("printf '{typed}' | script -qec '{command}' /dev/null"),
     );
     let line = format!(
-        "export PATH={0}:$PATH XDG_STATE_HOME={0} VISUAL= EDITOR='script-editor --wait'; {command} 2>&1; echo exit $?",
+        "export PATH={0}:$PATH XDG_STATE_HOME={0}/state VISUAL= EDITOR='script-editor --wait'; {command} 2>&1; echo exit $?",
         folder.display()
     );
     member.host.run("sh", &["-c", &line]).expect("a shell")
