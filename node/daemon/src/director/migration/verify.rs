@@ -33,25 +33,29 @@ pub(super) async fn open_ports(
         tracing::warn!(%error, "can't list the listening sockets, so the switch does not check their ports");
     });
     let tcp = listeners.into_iter().flatten().filter(|(protocol, _)| *protocol == Protocol::Tcp);
-    answering(&ports_to_try(
-        config,
-        director,
-        keepalived,
-        &Vec::from_iter(tcp.map(|(_, socket)| socket)),
-    ))
-    .await
+    let listeners = Vec::from_iter(tcp.map(|(_, socket)| socket));
+    answering(&ports_to_try(config, director, keepalived, &listeners), &connects).await
 }
 
-async fn answering(ports: &BTreeSet<SocketAddr>) -> BTreeSet<SocketAddr> {
-    let tries = ports.iter().copied().map(|port| async move {
-        timeout(INTERVAL, TcpStream::connect(port)).await.ok()?.ok().map(|_| port)
-    });
+async fn connects(port: SocketAddr) -> bool {
+    matches!(timeout(INTERVAL, TcpStream::connect(port)).await, Ok(Ok(_)))
+}
+
+async fn answering<F: Future<Output = bool>>(
+    ports: &BTreeSet<SocketAddr>,
+    connects: &impl Fn(SocketAddr) -> F,
+) -> BTreeSet<SocketAddr> {
+    let tries =
+        ports.iter().copied().map(|port| async move { connects(port).await.then_some(port) });
     join_all(tries).await.into_iter().flatten().collect()
 }
 
-async fn closed(ports: &BTreeSet<SocketAddr>) -> BTreeSet<SocketAddr> {
-    let doubtful = ports - &answering(ports).await;
-    let answers = join_all((0..FURTHER_TRIES).map(|_| answering(&doubtful))).await;
+async fn closed<F: Future<Output = bool>>(
+    ports: &BTreeSet<SocketAddr>,
+    connects: &impl Fn(SocketAddr) -> F,
+) -> BTreeSet<SocketAddr> {
+    let doubtful = ports - &answering(ports, connects).await;
+    let answers = join_all((0..FURTHER_TRIES).map(|_| answering(&doubtful, connects))).await;
     &doubtful - &answers.into_iter().flatten().collect()
 }
 
@@ -91,7 +95,7 @@ impl MigrationThread {
                 state.verification_of(node).map(|own| own.ports.clone()).unwrap_or_default();
             // Read first, so that the last round begins after the whole unit has stopped.
             let masking = masking.borrow().clone();
-            let closed_ports = closed(&ports).await;
+            let closed_ports = closed(&ports, &connects).await;
             let (report, held) = (self.inputs.report.borrow().clone(), state.held_by(node));
             // A holder's conditions as a standby for other instances say nothing about its ports.
             let own = report.conditions.iter().filter(|(instance, _)| {
@@ -104,6 +108,28 @@ impl MigrationThread {
                 self.propose(change).await;
             }
             sleep(INTERVAL).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_port_is_closed_only_after_nine_failed_connections() {
+        let ports = BTreeSet::from([SocketAddr::from(([192, 0, 2, 1], 80))]);
+        for answering_try in 1..=10 {
+            let tries = Cell::new(0);
+            let connects = |_| {
+                tries.set(tries.get() + 1);
+                std::future::ready(tries.get() == answering_try)
+            };
+            let found = closed(&ports, &connects).await;
+            assert_eq!(found == ports, answering_try == 10, "try {answering_try} answers");
+            assert_eq!(tries.get(), if answering_try == 1 { 1 } else { 9 });
         }
     }
 }
