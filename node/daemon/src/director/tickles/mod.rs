@@ -138,6 +138,10 @@ impl TicklesThread {
     }
 
     fn list(&mut self, vips: &BTreeSet<IpAddr>) -> ByVip {
+        // With `tickle = false` there are none.
+        if vips.is_empty() {
+            return ByVip::new();
+        }
         let found = connections::with_clients(vips, CONNECTIONS_MAX);
         if let Err(error) = &found
             && !std::mem::replace(&mut self.has_warned, true)
