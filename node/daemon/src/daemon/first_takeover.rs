@@ -14,7 +14,7 @@ use leasehold_raft::identity::{Directory, SavedFile};
 use leasehold_raft::store;
 
 use super::stop::Running;
-use crate::director::processes_named;
+use crate::director::keepalived_runs;
 use crate::support::wake;
 
 /// How often a holder in the log is checked for a sign of life.
@@ -24,8 +24,7 @@ const LOSS: &str = "this director may leave its VIPs to keepalived";
 
 /// The file counts too, since the master of a stopped backup may serve.
 pub(super) fn has_keepalived() -> bool {
-    Path::new("/etc/keepalived/keepalived.conf").exists()
-        || processes_named("keepalived").next().is_some()
+    Path::new("/etc/keepalived/keepalived.conf").exists() || keepalived_runs()
 }
 
 /// Call this before the store is opened.

@@ -29,4 +29,5 @@ mod hmac_keys;
 pub(crate) mod holding;
 
 pub use migration::unmask_keepalived;
+pub(crate) use tracking::processes::keepalived_runs;
 pub use tracking::processes::processes_named;

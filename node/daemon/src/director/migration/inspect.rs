@@ -18,6 +18,7 @@ use tokio::task::spawn_blocking;
 
 use super::{keepalived, script_files, unit, verify};
 use crate::director::connectivity::added_vips;
+use crate::director::keepalived_runs;
 use crate::director::preflight::{Current, bind_failures};
 use crate::director::{health, services};
 
@@ -50,7 +51,7 @@ pub(crate) async fn inspect(
     for (instance, why) in bind_failures(&config, &name, &links) {
         report.conditions.add(&instance, Code::BindFailed, why);
     }
-    let observe = || keepalived::observe(&config, &name, &addresses, keepalived::runs());
+    let observe = || keepalived::observe(&config, &name, &addresses, keepalived_runs());
     let open_ports = match tries_ports {
         true => verify::open_ports(&config, &name, &observe().await?).await,
         false => BTreeSet::new(),

@@ -19,12 +19,7 @@ use crate::director::tracking::processes;
 
 const NAME: &str = "keepalived";
 
-/// Whether a keepalived runs in this network namespace.
-pub(super) fn runs() -> bool {
-    find(None).is_some()
-}
-
-/// A process of such a keepalived. While the `known` process lives, no other is read.
+/// A keepalived process in this network namespace. While the `known` process lives, no other is read.
 pub(super) fn find(known: Option<u32>) -> Option<u32> {
     known
         .filter(|pid| processes::is_named(*pid, NAME))

@@ -9,7 +9,8 @@ use std::os::unix::fs::MetadataExt;
 use anyhow::{Context, ensure};
 use leasehold_node_core::placement::timers::SYSTEMCTL_WITHIN;
 
-use super::keepalived::{ask_systemctl, runs, systemctl};
+use super::keepalived::{ask_systemctl, systemctl};
+use crate::director::keepalived_runs;
 
 const UNITS: &str = "/etc/systemd/system";
 const MASK: &str = "/etc/systemd/system/keepalived.service";
@@ -22,7 +23,7 @@ pub(super) async fn mask(cluster: &str) -> anyhow::Result<()> {
     if ask_systemctl("is-enabled").await?.starts_with("masked") {
         return Ok(());
     }
-    ensure!(!runs(), "it still runs");
+    ensure!(!keepalived_runs(), "it still runs");
     // The note comes first, so that no crash leaves a mask without it.
     write_note(&format!("{cluster}\n"))?;
     let masked = systemctl("mask").await;

@@ -26,6 +26,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 use super::holding::Holding;
+use crate::director::keepalived_runs;
 use crate::support::paced::Paced;
 pub(crate) use inspect::inspect;
 use keepalived::systemctl;
@@ -77,7 +78,7 @@ pub(crate) async fn run(inputs: Inputs) {
         {
             tracing::warn!("{error:#}");
         }
-        let why = (is_done && keepalived::runs())
+        let why = (is_done && keepalived_runs())
             .then(|| "keepalived runs again, and may remove VIPs or run its scripts".to_owned());
         thread.inputs.report.send(Fact::KeepalivedRunning(why));
         let pause = match state.migration_phase() {
@@ -171,7 +172,7 @@ impl MigrationThread {
         tracing::warn!("the switch was given up, so keepalived is enabled and started again");
         match systemctl("enable --now").await {
             // What kept this director from disabling the unit may keep it from enabling it too.
-            Err(_) if keepalived::runs() && systemctl("is-enabled").await.is_ok() => Ok(()),
+            Err(_) if keepalived_runs() && systemctl("is-enabled").await.is_ok() => Ok(()),
             result => result,
         }
     }

@@ -90,6 +90,11 @@ pub fn processes_named(name: &str) -> impl Iterator<Item = u32> {
     named.filter(move |pid| fs::read_link(format!("/proc/{pid}/ns/net")).ok() == own)
 }
 
+/// Whether a keepalived runs in this network namespace.
+pub(crate) fn keepalived_runs() -> bool {
+    processes_named("keepalived").next().is_some()
+}
+
 pub(crate) fn is_named(pid: u32, name: &str) -> bool {
     read_process(pid, false).is_some_and(|(comm, _)| comm == name.as_bytes())
 }

@@ -12,7 +12,7 @@ use leasehold_node_core::changes::plan::LinkVips;
 use leasehold_node_core::placement::timers::YIELD_REPLY_WITHIN;
 
 use super::VrrpThread;
-use crate::director::processes_named;
+use crate::director::keepalived_runs;
 
 /// A router has all the VIPs of an instance or none, so a few of them tell.
 const VIPS_PER_INSTANCE: usize = 3;
@@ -58,8 +58,7 @@ impl VrrpThread {
                     answered.extend(answers.keys().filter_map(|vip| names.remove(vip)));
                 }
             }
-            let keepalived_runs = leaves_any && processes_named("keepalived").next().is_some();
-            Round { begun, answered, keepalived_runs }
+            Round { begun, answered, keepalived_runs: leaves_any && keepalived_runs() }
         });
     }
 }
