@@ -198,6 +198,56 @@ fn a_cluster_that_starts_after_the_way_back_leaves_the_vip_to_keepalived() -> Re
     asked.wait_for(vip(), Some(macs[2]), SOON).map(drop)
 }
 
+/// Only ds1 has keepalived, whose backup is no member. The directors have the higher priority.
+#[test]
+fn the_vip_stays_with_keepalived_when_no_daemon_runs_beside_it() -> Result<()> {
+    let mut cluster = Cluster::start(&Plan { own_pins: true, ..Plan::new(find_binary()?) })?;
+    let macs = Vec::from_iter(cluster.nodes().iter().map(|node| node.port.mac));
+    let neighbour = Host::new("neighbour")?;
+    let port = cluster.lan.attach(&neighbour, "eth0", 60)?;
+    cluster.stop(0)?;
+    let first = keepalived(&cluster.nodes()[0].host, 90, "MASTER")?;
+    let second = keepalived(&neighbour, 80, "BACKUP")?;
+    cluster.run(0)?;
+    cluster.eventually_prints(0, &["status"], "OK")?;
+    let asked = cluster.lan.observe(&cluster.client, &[vip()])?;
+    let settings = "version = 3\nadvert_int_ms = 500\ndirector.ds3.priority = 150\n";
+    cluster.apply("toml", &(instance("VI_1", 88, &[vip()]) + settings))?;
+    cluster.eventually_prints(2, &["status"], "keepalived still serves the VIP")?;
+
+    // keepalived's adverts measure the time, and end if a director takes over.
+    let stays_left = |cluster: &Cluster| {
+        let heard = |this: &Cluster| this.status(2)?["instances"][0]["vrrp"]["heard"].as_u64();
+        let before = cluster.wait_for("the count of adverts", heard)?;
+        cluster.wait_for("ten more adverts, or a holder", |this| {
+            (this.holder("VI_1").is_some() || heard(this)? >= before + 10).then_some(())
+        })?;
+        assert_eq!(cluster.holder("VI_1"), None);
+        cluster.eventually_prints(2, &["status"], "keepalived still serves the VIP").map(drop)
+    };
+    cluster.stop(0)?;
+    stays_left(&cluster)?;
+    for index in [1, 2] {
+        cluster.stop(index)?;
+        cluster.run(index)?;
+    }
+    stays_left(&cluster)?;
+
+    stop(first)?;
+    asked.wait_for(vip(), Some(port.mac), SOON)?;
+    stays_left(&cluster)?;
+
+    stop(second)?;
+    assert_eq!(cluster.wait_for_holder("VI_1")?, 2);
+    asked.wait_for(vip(), Some(macs[2]), SOON)?;
+    // The two keepalived may overlap with each other.
+    let duplicates = asked.stop()?.duplicates(vip(), Returns::AtMost(0));
+    let is_ours = |mac| macs[1..].contains(&mac);
+    let has_ours = duplicates.iter().any(|found| is_ours(found.mac) || is_ours(found.holder));
+    assert!(!has_ours, "{duplicates:?}");
+    Ok(())
+}
+
 #[test]
 fn a_director_that_returns_to_a_serving_cluster_fences_its_keepalived() -> Result<()> {
     let mut cluster = serving()?;

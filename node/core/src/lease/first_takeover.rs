@@ -2,7 +2,8 @@
 //!
 //! Such a director may start beside a keepalived that serves the same VIPs. Until the cluster holds a
 //! group, the director treats it as if it had `foreign_master = yield`: it does not fence the VIPs,
-//! and reports [whether they are in use](crate::host::yielding).
+//! and reports [whether they are in use](crate::host::yielding). If they are, the leader
+//! [records that](State::is_left_to_keepalived), and every director probes them until the first grant.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

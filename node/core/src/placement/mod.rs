@@ -26,6 +26,7 @@ mod decide;
 mod explain;
 mod failover_preview;
 mod forecast;
+mod keepalived;
 mod pin;
 mod placer;
 mod rank;
@@ -57,6 +58,7 @@ pub use explain::{Explanation, Holding, Part, span};
 pub(crate) use failover_preview::QUORUM_NEEDS;
 pub use failover_preview::{FailoverPreview, Successor, vips_in_use};
 pub(crate) use forecast::{FORECAST_ROUNDS, Forecast, ForetoldMove};
+pub(crate) use keepalived::keepalived;
 pub use pin::{Pin, PinOutcome};
 pub use placer::Placer;
 pub(crate) use rank::Rank;
@@ -185,25 +187,6 @@ pub fn foreign(directors: &[Director<'_>], members: &[(&str, &Instance)]) -> Opt
         master.or_else(|| all().any(|router| router.in_use).then_some(Foreign::Unheard))
     });
     routers.max()
-}
-
-/// What the directors that leave a free group to keepalived have found.
-pub(crate) fn keepalived(
-    directors: &[Director<'_>],
-    members: &[(&str, &Instance)],
-) -> Option<Foreign> {
-    let found = |director: &Director<'_>, (name, instance): &(&str, &Instance)| {
-        let report = director.report.filter(|own| own.yields_to_keepalived(instance))?;
-        match report.foreigners.get(*name) {
-            Some(router) if router.in_use => Some(Foreign::Keepalived),
-            Some(router) => router.listens.then_some(Foreign::PossiblyKeepalived),
-            None => (!instance.excludes(director.name)).then_some(Foreign::PossiblyKeepalived),
-        }
-    };
-    directors
-        .iter()
-        .filter_map(|director| members.iter().filter_map(|member| found(director, member)).max())
-        .max()
 }
 
 impl PlacementSlot<'_> {

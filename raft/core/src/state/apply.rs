@@ -21,6 +21,7 @@ impl State {
         let before = self.event_context(&entry.command);
         let outcome = self.change_unless_lost(index, entry.at_unix_ms, &entry.command);
         self.follow_membership();
+        self.prune_left_vips();
         self.withdraw_spare_of_former_pair();
         self.extend_lineage(entry.at_unix_ms);
         self.add_checkpoint(false);
@@ -95,6 +96,7 @@ impl State {
             Command::ClientRecords { revision, records } => self.set_records(*revision, records),
             Command::SpareVote(change) => self.change_spare_vote(*change),
             Command::Alert(alert) => self.record_alert(alert),
+            Command::LeftToKeepalived { vips } => self.add_left_vips(vips),
             Command::Work(change) => self.change_work(change),
             Command::Migration(change) => self.change_migration(at, change),
             Command::Silence(silence) => set(&mut self.silence, silence.clone()),
@@ -445,6 +447,6 @@ fn set<T>(field: &mut T, value: T) -> Outcome {
     Outcome::Done
 }
 
-fn zoned_vips(instance: &Instance) -> impl Iterator<Item = Zoned> {
+pub(super) fn zoned_vips(instance: &Instance) -> impl Iterator<Item = Zoned> {
     instance.vips().map(|vip| instance.zoned(vip))
 }

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use leasehold_model::{Config, Epoch, GroupId, NodeId, Override, RealName, Revision, Role};
+use leasehold_model::{Config, Epoch, GroupId, NodeId, Override, RealName, Revision, Role, Zoned};
 use serde::{Deserialize, Serialize};
 
 use super::format::{first, is_first};
@@ -252,6 +252,10 @@ pub enum Command {
     },
     /// Since format 11.
     Work(WorkChange),
+    /// Record that keepalived serves these VIPs of free groups. Since format 11.
+    LeftToKeepalived {
+        vips: Vec<Zoned>,
+    },
 }
 
 /// What a [`Command::Withdraw`] takes from a member.

@@ -33,13 +33,16 @@ use crate::lease::Timing;
 ///    predecessor, transactions, unconfirmed changes, and events about forks;
 /// 10. [`Command::Forks`], [`Command::Overrule`], [`Command::ClientRecords`], checkpoints,
 ///     alerts, migrations, spare votes, earlier predecessors, and outages that the new holder records;
-/// 11. [`Command::Withdraw`], [`Command::Work`], `cluster_name`, the subjects of alerts, unproven
-///     directors, the verification of a switch from keepalived,
+/// 11. [`Command::Withdraw`], [`Command::Work`], [`Command::LeftToKeepalived`], `cluster_name`,
+///     the subjects of alerts, unproven directors, the verification of a switch from keepalived,
 ///     failed notify scripts, and common results of other tracked items than scripts.
 pub const FORMAT: u8 = 11;
 
 /// The first format with [`EventKind::NotifyFailed`].
 pub const NOTIFY_FAILURES: u8 = 11;
+
+/// The first format with [`Command::LeftToKeepalived`].
+pub const LEFT_VIPS: u8 = 11;
 
 /// The first format with [`Command::Work`].
 pub const UNFINISHED_WORK: u8 = 11;
@@ -121,6 +124,7 @@ impl Command {
     pub fn format(&self) -> u8 {
         match self {
             Self::Work(_) => UNFINISHED_WORK,
+            Self::LeftToKeepalived { .. } => LEFT_VIPS,
             Self::Withdraw { .. } => WITHDRAWALS,
             Self::Asked { command, .. } if let Self::Withdraw { .. } = &**command => WITHDRAWALS,
             Self::Forks(_) | Self::Overrule { .. } => VERDICTS,
@@ -250,6 +254,9 @@ impl State {
         }
         if !self.unfinished.is_empty() {
             return UNFINISHED_WORK;
+        }
+        if !self.left_vips.is_empty() {
+            return LEFT_VIPS;
         }
         if has_other_items(&self.common_results) {
             return ITEM_RESULTS;

@@ -367,6 +367,7 @@ impl State {
             | Command::Shortened { .. }
             | Command::Alert(_)
             | Command::Work(_)
+            | Command::LeftToKeepalived { .. }
             | Command::SpareVote(_)
             | Command::ClientRecords { .. }
             | Command::CommonResults { .. }

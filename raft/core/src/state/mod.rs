@@ -19,6 +19,7 @@ mod format;
 mod history;
 mod journal;
 mod lease;
+mod left_vips;
 mod lineage;
 mod members;
 mod migration;
@@ -46,7 +47,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use leasehold_model::{Config, GroupId, NodeId, Overrides, Revision, Role, SharedMap, pairs};
+use leasehold_model::{
+    Config, GroupId, NodeId, Overrides, Revision, Role, SharedMap, Zoned, pairs,
+};
 use serde::{Deserialize, Serialize};
 
 pub use alerts::{ALERTS_KEPT, Alert, AlertLog};
@@ -59,9 +62,9 @@ pub use draft::{Draft, NextStep, Part, is_small};
 pub use event::{Event, EventKind, JournalRecord, Move, MoveDetails, OperatorAction};
 pub use forks::{ForkId, Forks, RECOVER_COMMANDS, Verdict, VerdictKind, Winner};
 pub use format::{
-    ALERTS, CHANGES, CLIENT_RECORDS, CREDENTIALS, EVENTS, FIRST, FORMAT, ITEM_RESULTS, LINEAGE,
-    NOTIFY_FAILURES, OUTAGES, SPARE_VOTE, SUBJECTS, UNFINISHED_WORK, UNPROVEN_DIRECTORS, VERDICTS,
-    VOTER_RENEWALS,
+    ALERTS, CHANGES, CLIENT_RECORDS, CREDENTIALS, EVENTS, FIRST, FORMAT, ITEM_RESULTS, LEFT_VIPS,
+    LINEAGE, NOTIFY_FAILURES, OUTAGES, SPARE_VOTE, SUBJECTS, UNFINISHED_WORK, UNPROVEN_DIRECTORS,
+    VERDICTS, VOTER_RENEWALS,
 };
 pub use history::{
     BYTES_KEPT, History, MESSAGE_MAX, Note, Origin, REVISIONS_KEPT, RevisionNotFound, RevisionView,
@@ -126,6 +129,9 @@ pub struct State {
     pub leases: SharedMap<GroupId, Lease>,
     /// Addresses that an old holder may still answer for.
     pub retiring: Vec<Retiring>,
+    /// See [`State::is_left_to_keepalived`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub left_vips: Arc<BTreeSet<Zoned>>,
     /// The node to which an operator moved each group. A pin overrides priorities until the group
     /// leaves that node.
     pub pins: BTreeMap<GroupId, NodeId>,

@@ -29,6 +29,7 @@ impl Command {
             | Self::SpareAddresses { .. }
             | Self::Record { .. }
             | Self::Work(_)
+            | Self::LeftToKeepalived { .. }
             | Self::Shortened { .. }
             | Self::RenewWithVoters => false,
             Self::Found { .. }

@@ -18,6 +18,7 @@ pub(super) enum Subject {
     PauseCountdown,
     CommonResults,
     ClientRecords,
+    LeftVips,
 }
 
 /// One change that is to be proposed.

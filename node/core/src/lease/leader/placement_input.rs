@@ -89,7 +89,7 @@ impl<'a> PlacementInput<'a> {
         let has_records = self.state.common_format() >= CLIENT_RECORDS;
         units
             .map(|(unit, group, lease)| PlacementSlot {
-                foreign: placement::keepalived(&directors, &unit.members)
+                foreign: placement::keepalived(self.state, &directors, &unit.members)
                     .filter(|_| self.over.contains(&group))
                     .max(placement::foreign(&directors, &unit.members)),
                 group,

@@ -2,8 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_model::{BootNanos, Code, Epoch, GroupId, NodeId};
-use leasehold_raft_core::state::{CLIENT_RECORDS, Cause, Command, LINEAGE, Retiring, State};
+use leasehold_model::{BootNanos, Code, Epoch, GroupId, NodeId, Zoned};
+use leasehold_raft_core::state::{
+    CLIENT_RECORDS, Cause, Command, LEFT_VIPS, LINEAGE, Retiring, State,
+};
 
 use super::in_flight::{Change, Subject};
 use super::{GRACE_TTLS, Leader, LeaderCommand, Leases, PlacementInput, Reply, Settled};
@@ -85,7 +87,11 @@ impl Leader {
             .chain(ended)
             .collect();
         let results = new_common_results(state, &directors, &slots);
+        let vips = newly_left_vips(state, &slots);
         self.propose(&changes, None);
+        if !vips.is_empty() && format >= LEFT_VIPS {
+            self.propose_once(Subject::LeftVips, Command::LeftToKeepalived { vips });
+        }
         if !results.is_empty() && format >= LINEAGE {
             let command = Command::CommonResults { revision: state.revision, results };
             self.propose_once(Subject::CommonResults, command);
@@ -229,6 +235,18 @@ fn change(state: &State, decision: Decision) -> Option<Change> {
 fn expired((group, epoch): (GroupId, Epoch)) -> Change {
     let command = Command::Release { group, epoch, next: None, cause: Cause::Expired };
     Change { subject: Subject::EndEpoch(group), command }
+}
+
+/// The VIPs of the free groups that keepalived serves, as far as the log lacks them.
+fn newly_left_vips(state: &State, slots: &[PlacementSlot<'_>]) -> Vec<Zoned> {
+    slots
+        .iter()
+        .filter(|slot| slot.holder.is_none() && slot.foreign == Some(Foreign::Keepalived))
+        .flat_map(|slot| &slot.members)
+        .flat_map(|(_, instance)| instance.vips().map(|vip| instance.zoned(vip)))
+        .filter(|vip| !state.left_vips.contains(vip))
+        .take(CHANGES_MAX)
+        .collect()
 }
 
 /// Whether the lease has expired, and some director reports that it failed to serve the group, or

@@ -19,7 +19,7 @@ use leasehold_dataplane::links::Link;
 use leasehold_dataplane::pace::Pace;
 use leasehold_dataplane::vrrp::wire::{Command, LeaseState, Reason};
 use leasehold_dataplane::vrrp::{Arrival, Receiver, Transmitter, VrrpError};
-use leasehold_model::{BootNanos, Config, ForeignRouter, GroupId, MemberReport, NodeId};
+use leasehold_model::{BootNanos, Config, ForeignRouter, GroupId, MemberReport, NodeId, Zoned};
 use leasehold_node_core::host::yielding::ClaimedVips;
 use leasehold_node_core::lease::member::OpenLeases;
 use leasehold_node_core::lease::report::Fact;
@@ -130,6 +130,7 @@ struct VrrpThread {
 struct BuiltFrom {
     config: Arc<Config>,
     groups: Arc<BTreeMap<String, GroupId>>,
+    left_vips: Arc<BTreeSet<Zoned>>,
     report: MemberReport,
 }
 
@@ -137,6 +138,7 @@ impl BuiltFrom {
     fn is(&self, state: &State, report: &MemberReport) -> bool {
         self.config == state.config
             && self.groups == state.groups
+            && self.left_vips == state.left_vips
             && self.report.interfaces_up == report.interfaces_up
             && self.report.priority_delta == report.priority_delta
             && self.report.taken_from_keepalived == report.taken_from_keepalived
@@ -223,8 +225,12 @@ impl VrrpThread {
         let report = self.reported.borrow_and_update().clone();
         let known = self.built_from.as_ref().is_some_and(|followed| followed.is(&state, &report));
         if !known || (self.retry_at.is_some() && self.is_incomplete()) {
-            let followed =
-                BuiltFrom { config: state.config.clone(), groups: state.groups.clone(), report };
+            let followed = BuiltFrom {
+                config: state.config.clone(),
+                groups: state.groups.clone(),
+                left_vips: state.left_vips.clone(),
+                report,
+            };
             self.compose(&state, &followed);
             self.built_from = Some(followed);
         }
@@ -263,7 +269,8 @@ impl VrrpThread {
                 }
                 None => Instance::new(name.to_owned(), group, adverts, now),
             };
-            router.is_left = followed.report.yields_to_keepalived(instance);
+            router.is_beside_keepalived = followed.report.yields_to_keepalived(instance);
+            router.is_left = router.is_beside_keepalived || state.is_left_to_keepalived(instance);
             all.push(router);
         }
         // Instances that left the configuration stop being master.

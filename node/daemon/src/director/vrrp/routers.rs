@@ -32,8 +32,11 @@ pub(super) struct Instance {
     standing: Option<LeaseState>,
     claimed: Option<ForeignBinding>,
     foreign_use: ForeignUse,
-    /// It is [left to keepalived](leasehold_model::MemberReport::yields_to_keepalived).
+    /// It is left to keepalived, by this director or by the log.
     pub(super) is_left: bool,
+    /// This director [leaves it](leasehold_model::MemberReport::yields_to_keepalived) to a keepalived
+    /// on its own host. Other directors can't see whether a backup remains, so they wait for it.
+    pub(super) is_beside_keepalived: bool,
 }
 
 #[derive(Default)]
@@ -159,10 +162,17 @@ impl Routers {
     /// The routers that have had an event since the last call. Brings their probes up to date.
     pub(super) fn take_dirty(&mut self, now: BootNanos) -> BTreeSet<usize> {
         for index in &self.dirty {
-            let Instance { router, foreign_use, standing, claimed, is_left, .. } =
-                &mut self.all[*index];
+            let Instance {
+                router,
+                foreign_use,
+                standing,
+                claimed,
+                is_left,
+                is_beside_keepalived,
+                ..
+            } = &mut self.all[*index];
             let is_heard = router.foreign_master(now).is_some();
-            foreign_use.handle_master(is_heard && *is_left, now);
+            foreign_use.handle_master(is_heard && *is_beside_keepalived, now);
             let is_known = *claimed == Some(ForeignBinding::OnLink) || (is_heard && !*is_left);
             match standing.filter(|_| router.would_yield() || *is_left) {
                 Some(lease) => foreign_use.handle_state(lease, is_known, now),
@@ -236,6 +246,7 @@ impl Instance {
             claimed: None,
             foreign_use: ForeignUse::default(),
             is_left: false,
+            is_beside_keepalived: false,
         }
     }
 

@@ -1,14 +1,30 @@
 //! ds2 has yet to serve with the cluster, and has keepalived. ds3 has none.
 
 use leasehold_model::ForeignRouter;
+use leasehold_raft_core::state::{Entry, LEFT_VIPS};
 
 use super::*;
 
 impl LeaderWithDirectors {
     fn find_keepalived(&mut self, listens: bool, in_use: bool) {
-        let report = &mut self.director(DS2).report;
-        report.taken_from_keepalived = Some([].into());
-        report.foreigners.insert("V0".to_owned(), ForeignRouter { master: None, listens, in_use });
+        self.director(DS2).report.taken_from_keepalived = Some([].into());
+        self.probe(DS2, listens, in_use);
+    }
+
+    fn probe(&mut self, node: NodeId, listens: bool, in_use: bool) {
+        let router = ForeignRouter { master: None, listens, in_use };
+        self.director(node).report.foreigners.insert("V0".to_owned(), router);
+    }
+
+    /// All members read `format`. ds1 has stopped, and ds2 has found that keepalived serves.
+    fn left_to_keepalived(format: u8) -> Self {
+        let mut site = Self::new(1);
+        Arc::make_mut(&mut site.state).members.values_mut().for_each(|own| own.format = format);
+        site.commit(Command::Unpin { group: GROUP });
+        site.find_keepalived(true, true);
+        site.directors.remove(&DS1);
+        site.run(5 * TTL);
+        site
     }
 }
 
@@ -43,4 +59,50 @@ fn a_director_that_never_finds_out_does_not_hold_up_the_others() {
     site.run(5 * TTL);
     let grant = site.state.journal.moves().find(|(_, moved)| moved.cause == Cause::Expired);
     assert_eq!(grant.unwrap().1.to.as_deref(), Some("ds3"));
+}
+
+#[test]
+fn without_the_director_that_found_keepalived_the_others_must_find_the_vip_unused() {
+    let mut site = LeaderWithDirectors::left_to_keepalived(LEFT_VIPS);
+    assert_eq!(site.state.format(), LEFT_VIPS);
+    site.directors.remove(&DS2);
+    let applied = site.state.applied;
+    site.run(10 * TTL);
+    for (listens, in_use) in [(true, false), (true, true)] {
+        site.probe(DS3, listens, in_use);
+        site.run(10 * TTL);
+    }
+    assert_eq!((site.state.leases[&GROUP].holder, site.state.applied), (None, applied));
+    site.probe(DS3, false, false);
+    site.run(3);
+    assert_eq!((site.server(), site.state.left_vips.len()), (Some(DS3), 0));
+}
+
+#[test]
+fn a_director_beside_keepalived_decides_alone_unless_its_link_is_down() {
+    for (is_up, server) in [(true, Some(DS2)), (false, None)] {
+        let mut site = LeaderWithDirectors::left_to_keepalived(LEFT_VIPS);
+        site.probe(DS3, true, true);
+        site.find_keepalived(false, false);
+        site.director(DS2).report.interfaces_up.retain(|_| is_up);
+        site.run(3);
+        assert_eq!(site.server(), server);
+    }
+}
+
+#[test]
+fn the_record_of_keepalived_outlasts_a_recovery_but_not_its_vip() {
+    let site = LeaderWithDirectors::left_to_keepalived(LEFT_VIPS);
+    let mut state = State::clone(&site.state).recovered(DS3, "new").unwrap();
+    let empty = Command::Apply { config: Arc::default(), if_revision: None, note: None };
+    for (command, left) in [(Command::Unpin { group: GROUP }, 1), (empty, 0)] {
+        state.apply(state.applied + 1, &Entry { at_unix_ms: 0, command });
+        assert_eq!(state.left_vips.len(), left);
+    }
+}
+
+#[test]
+fn beside_an_earlier_version_nothing_is_recorded() {
+    let site = LeaderWithDirectors::left_to_keepalived(LEFT_VIPS - 1);
+    assert_eq!((site.state.leases[&GROUP].holder, site.state.left_vips.len()), (None, 0));
 }

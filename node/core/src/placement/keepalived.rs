@@ -1,0 +1,51 @@
+//! Judges whether keepalived serves a free group, before the
+//! [first takeover](crate::lease::first_takeover).
+
+use leasehold_model::Instance;
+use leasehold_raft_core::state::State;
+
+use super::{Director, Foreign};
+
+/// What the directors have found out about keepalived and a free group.
+pub(crate) fn keepalived(
+    state: &State,
+    directors: &[Director<'_>],
+    members: &[(&str, &Instance)],
+) -> Option<Foreign> {
+    let of_instance = |&(name, instance): &(&str, &Instance)| {
+        if state.is_left_to_keepalived(instance) && !has_let_go(directors, name, instance) {
+            return Some(Foreign::Keepalived);
+        }
+        directors.iter().filter_map(|director| found_beside(director, name, instance)).max()
+    };
+    members.iter().filter_map(of_instance).max()
+}
+
+/// The finding of a director that leaves the instance to a keepalived on its own host.
+fn found_beside(director: &Director<'_>, name: &str, instance: &Instance) -> Option<Foreign> {
+    let report = director.report.filter(|own| own.yields_to_keepalived(instance))?;
+    match report.foreigners.get(name) {
+        Some(router) if router.in_use => Some(Foreign::Keepalived),
+        Some(router) => router.listens.then_some(Foreign::PossiblyKeepalived),
+        None => (!instance.excludes(director.name)).then_some(Foreign::PossiblyKeepalived),
+    }
+}
+
+/// Whether a director on the instance's links has found the VIPs unused. A director beside keepalived
+/// sees it exit, and need not wait for the others, which allow for the election of a backup.
+fn has_let_go(directors: &[Director<'_>], name: &str, instance: &Instance) -> bool {
+    let findings = || {
+        directors.iter().filter_map(|director| {
+            let report = director.report?;
+            Some((director.name, report, report.foreigners.get(name)?))
+        })
+    };
+    let is_in_use = findings().any(|(.., router)| router.in_use);
+    findings().any(|(director, report, router)| {
+        let mut links = instance.vips().map(|vip| instance.interface_of(vip, director));
+        !router.in_use
+            && !router.listens
+            && links.all(|link| report.interfaces_up.contains(link))
+            && (!is_in_use || report.yields_to_keepalived(instance))
+    })
+}
