@@ -194,10 +194,11 @@ mod tests {
 
     #[test]
     fn completion_offers_no_hidden_command() {
-        for shell in [Shell::Bash, Shell::Fish, Shell::Zsh] {
+        let entries = [(Shell::Bash, ",NAME)"), (Shell::Fish, "\"NAME\""), (Shell::Zsh, "'NAME:")];
+        for (shell, entry) in entries {
             let script = completion_script(shell);
-            assert!(script.contains("explain") && script.contains("data-dir"), "{shell}");
-            assert!(!script.contains("guard"), "{shell}");
+            let is_offered = |name| script.contains(&entry.replace("NAME", name));
+            assert_eq!(["explain", "guard", "names"].map(is_offered), [true, false, false]);
         }
     }
 
