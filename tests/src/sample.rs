@@ -45,12 +45,11 @@ impl Sample {
         self
     }
 
-    /// The arguments of the sample's command.
-    pub fn arguments(&self) -> Vec<String> {
+    /// What follows `leasehold` in the sample's line for the shell.
+    pub fn arguments(&self) -> String {
         let (page, output) = self.read();
         let command = page[..output.start].lines().next_back().expect("a command");
-        let arguments = command.strip_prefix("$ leasehold ").expect("a command of Leasehold");
-        arguments.split(' ').map(str::to_owned).collect()
+        command.strip_prefix("$ leasehold ").expect("a command of Leasehold").to_owned()
     }
 
     pub fn matches(&self, output: &str) -> bool {

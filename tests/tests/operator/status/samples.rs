@@ -41,8 +41,10 @@ fn append_in_editor(cluster: &Cluster, director: usize, text: &str) -> Result<St
 
 /// Compares a sample with its command's output on a member, once that has had time to settle.
 fn assert_sample(cluster: &Cluster, member: usize, sample: &Sample) -> Result<()> {
-    let arguments = sample.arguments();
-    let read = || cluster.cli(member, &Vec::from_iter(arguments.iter().map(String::as_str)));
+    let (node, binary) = (&cluster.nodes()[member], find_binary()?);
+    let (binary, data_dir) = (binary.display(), node.data_dir.display());
+    let line = format!("{binary} --data-dir {data_dir} {}", sample.arguments());
+    let read = || node.host.run("sh", &["-c", &line]);
     let matching =
         cluster.wait_for("the sample", |_| read().ok().filter(|text| sample.matches(text)));
     sample.assert_shows(&matching.or_else(|_| read())?);
