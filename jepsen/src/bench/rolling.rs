@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, FLOWS_INSTANCE, FLOWS_VIPS, Fault, MemberCli, Plan, SOON};
+use leasehold_lab::peers::arbiter::Store;
 use leasehold_lab::{LabError, Observer, Port, Result, Signal, now_ns, until};
 
 use serde_json::Value;
@@ -73,6 +74,7 @@ impl fmt::Display for Row {
 /// Starts the directors with the binary `old`, and upgrades them to `new` one at a time. The
 /// holder then fails: a new director beside two old ones, an old one beside two new, and a new one. A
 /// pair without an arbiter does not survive that, so its standby fails: an old one, and a new one.
+/// With an `arbiter`, the directors are an armed pair, in which a holder of each version fails.
 ///
 /// # Errors
 /// If a step fails, or the flows get no replies after it.
@@ -81,28 +83,35 @@ pub fn run(
     new: &Path,
     ending: Ending,
     directors: usize,
+    arbiter: Option<Store>,
     mut row: impl FnMut(&Row),
 ) -> Result<()> {
     let unusable = |error| LabError::Argument(format!("{}: {error}", old.display()));
     let plan = Plan { directors, ..Plan::as_shipped(old.canonicalize().map_err(unusable)?) };
-    let mut cluster = Cluster::with_flows(&plan)?;
+    let mut cluster = Cluster::with_flows_on(&plan, |plan| match arbiter {
+        Some(store) => Cluster::armed_pair(plan, store),
+        None => Cluster::start(plan),
+    })?;
     let step = match ending {
         Ending::Sigterm => "upgrade by SIGTERM",
         Ending::DrainKill => "upgrade by drain, SIGKILL",
     };
-    let (fault, turns): (_, &[_]) = if directors == 2 {
-        ("its standby's power lost", &[(0, 0, 1), (1, 1, 0)])
-    } else {
-        ("power lost", &[(0, 0, 0), (1, 2, 2), (2, 1, 1)])
+    // After each upgrade: who holds the VIPs, and who fails.
+    let (fault, turns): (_, &[&[_]]) = match (directors, arbiter) {
+        (_, Some(_)) => ("power lost while armed", &[&[(0, 0), (1, 1)], &[(1, 1)]]),
+        (2, None) => ("its standby's power lost", &[&[(0, 1)], &[(1, 0)]]),
+        (_, None) => ("power lost", &[&[(0, 0)], &[(2, 2)], &[(1, 1)]]),
     };
-    for &(index, holder, failing) in turns {
+    for (index, failures) in turns.iter().enumerate() {
         row(&observe(&mut cluster, index, step, |cluster, observer| {
             upgrade(cluster, observer, index, new, ending)
         })?);
         let step = format!("{fault}, {} of {directors} upgraded", index + 1);
-        row(&observe(&mut cluster, holder, &step, |cluster, observer| {
-            fail_over(cluster, observer, failing)
-        })?);
+        for &(holder, failing) in *failures {
+            row(&observe(&mut cluster, holder, &step, |cluster, observer| {
+                fail_over(cluster, observer, failing)
+            })?);
+        }
     }
     Ok(())
 }
@@ -127,6 +136,9 @@ fn observe(
             })?;
             observer.wait_for(FLOWS_VIPS[0], Some(mac), SOON)?;
             cluster.wait_for_flows(index)?;
+            if cluster.arbiter().is_ok() {
+                cluster.wait_until_armed()?;
+            }
             let (begun_ns, down_ns) = (now_ns(), act(cluster, &observer)?);
             cluster.wait_for_flows(cluster.wait_for_holder(FLOWS_INSTANCE)?)?;
             Ok::<_, LabError>((begun_ns, down_ns))
@@ -185,8 +197,8 @@ fn upgrade(
 }
 
 fn fail_over(cluster: &mut Cluster, observer: &Observer, index: usize) -> Result<u64> {
-    let is_pair = cluster.nodes().len() == 2;
-    if is_pair {
+    let is_plain_pair = cluster.nodes().len() == 2 && cluster.arbiter().is_err();
+    if is_plain_pair {
         // The `move` of an older version returns before the vote has followed.
         wait_out(AFTERMATH)?;
     }
@@ -194,7 +206,7 @@ fn fail_over(cluster: &mut Cluster, observer: &Observer, index: usize) -> Result
     let ended_ns = now_ns();
     cluster.switch_off(index)?;
     cluster.mark_down(index);
-    if is_pair {
+    if is_plain_pair {
         // A pair with a static quorum is down meanwhile, which the row shows.
         wait_out(AFTERMATH)?;
     } else {

@@ -146,6 +146,9 @@ pub enum Bench {
         /// 3, or 2 for a pair
         #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(2..=3))]
         directors: u8,
+        /// Upgrade an armed pair, with the arbiter `ssh` or `s3`
+        #[arg(long, conflicts_with = "directors")]
+        arbiter: Option<Store>,
     },
     /// Count moves and measure outages while the holder is overloaded, compared with keepalived
     Overload {

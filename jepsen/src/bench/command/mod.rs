@@ -15,6 +15,7 @@ use crate::bench::{
 };
 use clap::ValueEnum;
 use leasehold_lab::cluster::Fault;
+use leasehold_lab::peers::arbiter::Store;
 use leasehold_lab::{LabError, find_binary};
 
 pub use args::Bench;
@@ -46,8 +47,9 @@ pub fn run(bench: Bench) -> Result<bool, LabError> {
         }
         Bench::Narrow(args) => print_narrow(&binary, args),
         Bench::Upgrade { from } => upgrade_under_load(&from, &binary),
-        Bench::RollingUpgrade { from, ending, directors } => {
-            upgrade_under_flows(&from, &binary, &ending, directors.into())
+        Bench::RollingUpgrade { from, ending, directors, arbiter } => {
+            let directors = if arbiter.is_some() { 2 } else { directors.into() };
+            upgrade_under_flows(&from, &binary, &ending, directors, arbiter)
         }
         Bench::Quorum { runs } => print_quorum(&binary, runs),
         Bench::Durability { rounds, changes } => {
@@ -195,11 +197,12 @@ fn upgrade_under_flows(
     new: &Path,
     endings: &[rolling::Ending],
     directors: usize,
+    arbiter: Option<Store>,
 ) -> Result<bool, LabError> {
     println!("{}", rolling::Row::HEAD);
     let mut good = true;
     for ending in endings {
-        rolling::run(old, new, *ending, directors, |row| {
+        rolling::run(old, new, *ending, directors, arbiter, |row| {
             good &= row.is_good();
             println!("{row}");
         })?;
