@@ -15,12 +15,15 @@ before_restart() {
     fi
 }
 
-# Applies by prefix and not by file, so that an operator's own files still take precedence.
+# Applies by prefix and not by file, so that an operator's own files still take precedence. A value
+# that is set stays: a witness may be a real server for direct routing, which needs arp_announce = 2.
 apply_sysctls() {
-    all=/net/ipv4/conf/all
-    # SLES has only /usr/lib/systemd, and Debian 11 may have only /lib/systemd.
-    PATH="/usr/lib/systemd:/lib/systemd:$PATH" systemd-sysctl --prefix=$all/arp_ignore --prefix=$all/arp_announce \
-        --prefix=$all/promote_secondaries || true
+    for name in arp_ignore arp_announce promote_secondaries; do
+        key=/net/ipv4/conf/all/$name
+        [ "$(cat /proc/sys$key)" = 0 ] || continue
+        # SLES has only /usr/lib/systemd, and Debian 11 may have only /lib/systemd.
+        PATH="/usr/lib/systemd:/lib/systemd:$PATH" systemd-sysctl --prefix=$key || true
+    done
 }
 
 # firewalld learns of the service "leasehold" only at a reload. That discards the rules that are not
