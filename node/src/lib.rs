@@ -8,6 +8,7 @@ mod support;
 
 use std::process::ExitCode;
 
+use clap::parser::ValueSource;
 use clap::{CommandFactory, FromArgMatches};
 use leasehold_daemon::member::refused_file::RefusedFile;
 use leasehold_daemon::support::{out, panics, signals, sys};
@@ -35,7 +36,23 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
 fn prepare() -> anyhow::Result<Arguments> {
     let command = help::group_commands(examples::add_to_help(Arguments::command()));
     let matches = command.try_get_matches().unwrap_or_else(|error| guesses::add_tip(error).exit());
-    let arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let mut arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    // These commands make or run a director.
+    let is_for_director = matches!(
+        arguments.command,
+        Command::Init(_)
+            | Command::Join(_)
+            | Command::Run(_)
+            | Command::Guard(_)
+            | Command::Close(_)
+            | Command::SetupAgent
+    );
+    if !is_for_director
+        && matches.value_source("data_dir") == Some(ValueSource::DefaultValue)
+        && let Some(witness) = support::units::only_witness()
+    {
+        arguments.data_dir = witness;
+    }
     if matches!(
         arguments.command,
         Command::Run(_) | Command::Guard(_) | Command::Bfd(_) | Command::Close(_)

@@ -11,3 +11,4 @@ pub mod lease;
 pub mod observability;
 pub mod placement;
 pub mod quorum;
+pub mod setup;

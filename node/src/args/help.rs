@@ -42,6 +42,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
     (
         "Set up",
         &[
+            "setup",
             "secret",
             "migrate",
             "import",

@@ -10,6 +10,7 @@ pub(crate) mod help;
 mod members;
 mod node;
 mod realserver;
+mod setup;
 mod show;
 
 use std::path::PathBuf;
@@ -22,6 +23,7 @@ pub(super) use config::*;
 pub(super) use members::*;
 pub(super) use node::*;
 pub(super) use realserver::*;
+pub(super) use setup::*;
 pub(super) use show::*;
 
 use crate::commands::bfd::Bfd;
@@ -45,7 +47,7 @@ pub(super) struct Arguments {
     #[command(subcommand)]
     pub(super) command: Command,
 
-    /// This node's data directory.
+    /// This node's data directory. On a host with only one witness, the default is that witness's.
     #[arg(long, global = true, help_heading = GLOBAL, default_value = DATA_DIR, value_name = "DIR")]
     pub(super) data_dir: PathBuf,
 
@@ -68,6 +70,15 @@ pub(crate) struct Output {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
+    /// Make a cluster of bare hosts over ssh, and serve a VIP.
+    ///
+    /// Run this on one of the hosts, or on any other. It logs in with your own ssh, as root or by sudo.
+    /// It checks all hosts, shows its plan, and asks. It upgrades and replaces nothing. If it is
+    /// interrupted, run it again.
+    Setup(Setup),
+    /// Do the work of `setup` on this host. `setup` starts this command.
+    #[command(hide = true)]
+    SetupAgent,
     /// Create a new cluster with this machine as its first node.
     Init(Init),
     /// Join a cluster with a token.

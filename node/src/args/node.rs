@@ -8,37 +8,37 @@ use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum};
 use leasehold_daemon::member::cluster_file::parse_timing;
 use leasehold_daemon::support::duration::parse_duration;
+use leasehold_node_config::cluster_file::with_port;
 use leasehold_node_core::changes::cluster_file::TimingSetting;
-use leasehold_raft::identity::Addresses;
 use leasehold_raft::lease::Profile;
 
 #[derive(Debug, Args)]
-pub(crate) struct OwnAddresses {
+pub(crate) struct NewMember {
+    /// This node's name. The default is the host's name.
+    #[arg(long)]
+    pub(crate) name: Option<String>,
     /// The address that this node listens on, and that other members connect to. Repeat the flag for
-    /// an address on another network, which is used if the first fails.
-    #[arg(long, value_name = "HOST:PORT", required = true)]
-    listen: Vec<String>,
+    /// an address on another network, which is used if the first fails. The default is the host's
+    /// address, if that is clear, and port 7400.
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = member_address)]
+    pub(crate) listen: Vec<String>,
     /// The address at which other members reach the first --listen address, if this node is behind
     /// NAT.
-    #[arg(long, value_name = "HOST:PORT")]
-    advertise: Option<String>,
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = member_address)]
+    pub(crate) advertise: Option<String>,
 }
 
-impl From<&OwnAddresses> for Addresses {
-    fn from(OwnAddresses { listen, advertise }: &OwnAddresses) -> Self {
-        let mut all = listen.iter().cloned();
-        let listen = all.next().unwrap_or_default();
-        Self { listen, also_listen: all.collect(), advertise: advertise.clone() }
+fn member_address(text: &str) -> Result<String, &'static str> {
+    match text.parse::<u16>() {
+        Ok(_) => Err("expected an address, such as 192.168.1.181 or 192.168.1.181:7400"),
+        Err(_) => Ok(with_port(text)),
     }
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Init {
-    /// This node's name.
-    #[arg(long)]
-    pub(crate) name: String,
     #[command(flatten)]
-    pub(crate) addresses: OwnAddresses,
+    pub(crate) member: NewMember,
     /// The timing profile. A faster profile fails over sooner, but tolerates less network and disk
     /// delay. You can change the profile later with `leasehold timing`.
     #[arg(
@@ -116,11 +116,8 @@ fn ttl_ms(text: &str) -> Result<u64, String> {
 
 #[derive(Debug, Args)]
 pub(crate) struct Join {
-    /// This node's name.
-    #[arg(long)]
-    pub(crate) name: String,
     #[command(flatten)]
-    pub(crate) addresses: OwnAddresses,
+    pub(crate) member: NewMember,
     /// The token that `leasehold token create` printed.
     #[arg(long, required_unless_present = "token_file")]
     pub(crate) token: Option<String>,
@@ -134,7 +131,7 @@ pub(crate) struct Join {
     #[command(flatten)]
     pub(crate) output: super::Output,
     /// The address of any member of the cluster.
-    #[arg(value_name = "PEER:PORT")]
+    #[arg(value_name = "PEER[:PORT]", value_parser = member_address)]
     pub(crate) peer: String,
 }
 

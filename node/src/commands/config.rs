@@ -240,8 +240,17 @@ pub(crate) fn merge(
         .iter()
         .map(|(node, file, text)| keepalived::Source { node: Some(node.as_str()), file, text })
         .collect();
-    let (config, mut diagnostics) = keepalived::to_config(&sources, &Disk);
-    diagnostics.extend(check(&sources));
+    merge_sources(&sources, &Disk, check(&sources))
+}
+
+/// Like [`merge`], for files that have been read. `further` are the results of other checks.
+pub(crate) fn merge_sources(
+    sources: &[keepalived::Source<'_>],
+    includes: &dyn keepalived::Includes,
+    further: Vec<Diagnostic>,
+) -> anyhow::Result<Config> {
+    let (config, mut diagnostics) = keepalived::to_config(sources, includes);
+    diagnostics.extend(further);
     let texts: Vec<_> = sources.iter().map(|source| (source.file, source.text)).collect();
     let config = accept(config, &diagnostics, &texts)?;
     if config.instances.is_empty() && config.virtual_servers.is_empty() {

@@ -1,5 +1,7 @@
 //! `token` and `certificate`: create, list and revoke.
 
+use std::io::IsTerminal;
+
 use anyhow::Context;
 use leasehold_daemon::support::out;
 use leasehold_daemon::support::utc::utc;
@@ -11,6 +13,7 @@ use leasehold_raft::identity::{Identity, Rights};
 use serde_json::{Value, json};
 
 use super::members::request_change;
+use super::show;
 use crate::args::{Certificate, ClientRole, NewCertificate, Output, Token};
 use crate::support::client::Target;
 use crate::support::sheet::{Sheet, heading, plain};
@@ -21,7 +24,11 @@ pub(crate) fn token(target: &Target, command: Token) -> anyhow::Result<()> {
             let request = CreateTokenRequest { role, ttl_seconds };
             let token = target.ask(async |mut client| client.create_token(request).await)?.token;
             let json = json!({ "token": token, "changed": true });
-            out::data(&if output.json { json.to_string() } else { token })
+            out::data(&if output.json { json.to_string() } else { token.clone() })?;
+            if !output.json && std::io::stdout().is_terminal() {
+                show_join_command(target, &token);
+            }
+            Ok(())
         }
         Token::List(output) => print(fetch(target)?.tokens, "issuer", output),
         Token::Revoke { token, output } => {
@@ -29,6 +36,16 @@ pub(crate) fn token(target: &Target, command: Token) -> anyhow::Result<()> {
                 client.revoke_token(RevokeTokenRequest { token }).await
             })
         }
+    }
+}
+
+fn show_join_command(target: &Target, token: &str) {
+    let Ok(status) = show::fetch(target) else { return };
+    if let Some(own) = status.nodes.iter().find(|member| member.id == status.node.id) {
+        let peer = &own.address;
+        // A shell takes the brackets of an IPv6 address for a pattern.
+        let peer = if peer.contains('[') { format!("'{peer}'") } else { peer.clone() };
+        out::note(&format!("\nOn the new host, run:\n    leasehold join --token {token} {peer}"));
     }
 }
 

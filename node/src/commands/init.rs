@@ -1,6 +1,7 @@
 //! `init`, `join` and `secret`: each writes its files and exits. Apart from `secret rotate`, a second
 //! run changes nothing.
 
+use std::net::IpAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -9,19 +10,22 @@ use leasehold_daemon::member::dial;
 use leasehold_daemon::member::own_address;
 use leasehold_daemon::support::out;
 use leasehold_model::{NodeId, Role};
+use leasehold_node_config::cluster_file::with_port;
+use leasehold_node_core::setup::{only_address, short_name};
 use leasehold_proto::peer::JoinResponse;
 use leasehold_proto::peer::admission_client::AdmissionClient;
 use leasehold_raft::identity::{
-    Addresses, Founded, Identity, PendingJoin, Settings, SharedSecret, Token, complete_join, found,
-    prepare_join,
+    Addresses, Founded, Identity, PendingJoin, Settings, SharedSecret, Token, check_name,
+    complete_join, found, prepare_join,
 };
 use leasehold_raft::lease::Timing;
 use tonic::Code;
 
 use super::config;
 use super::member_address;
-use crate::args::{Init, Join, Output, Secret};
+use crate::args::{Init, Join, NewMember, Output, Secret};
 use crate::support::client::Target;
+use crate::support::host_addresses;
 use crate::support::units::how_to_start;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
@@ -29,27 +33,72 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
 pub(crate) fn init(data_dir: &Path, args: &Init) -> anyhow::Result<()> {
-    let addresses = Addresses::from(&args.addresses);
+    let (name, addresses) = name_and_addresses(data_dir, &args.member, None)?;
     if let Ok((settings, _)) = Identity::read(data_dir)
         && (settings.node, &settings.name, settings.addresses())
-            == (NodeId(1), &args.name, addresses.clone())
+            == (NodeId(1), &name, addresses.clone())
     {
         return print_existing(&settings, args.output);
     }
     own_address::check_reachable(&addresses.listen)?;
     let missing = own_address::check_here(&addresses.listen);
     let timing = leasehold_daemon::member::timing::initial(Timing::profile(args.profile));
-    let founded = found(data_dir, &args.name, addresses, timing)?;
+    let founded = found(data_dir, &name, addresses, timing)?;
     if missing.is_err() {
-        let name = &args.name;
         out::note(&format!(
             "warning: this machine does not have the address in --listen; add it, or correct it \
              with `leasehold member address {name} HOST:PORT`"
         ));
     }
-    let (name, Founded { node, cluster, .. }, next) = (&args.name, founded, how_to_start(data_dir));
+    let (Founded { node, cluster, .. }, next) = (founded, how_to_start(data_dir));
     let message = format!("{name} is node {node} of the new cluster {cluster}; next: {next}");
     out::done(&message, true, args.output.json)
+}
+
+/// What the options leave out is taken from an earlier run, or else from the host.
+fn name_and_addresses(
+    data_dir: &Path,
+    NewMember { name, listen, advertise }: &NewMember,
+    peer: Option<&str>,
+) -> anyhow::Result<(String, Addresses)> {
+    let earlier = Identity::read(data_dir).ok().map(|(settings, _)| settings);
+    let name = match name.as_ref().or(earlier.as_ref().map(|settings| &settings.name)) {
+        Some(name) => name.clone(),
+        None => host_name()?,
+    };
+    let addresses = match (listen.split_first(), earlier) {
+        (Some((first, rest)), _) => {
+            Addresses { also_listen: rest.to_vec(), ..first.as_str().into() }
+        }
+        (None, Some(settings)) => settings.addresses(),
+        (None, None) => with_port(&host_address(peer)?.to_string()).as_str().into(),
+    };
+    Ok((name, Addresses { advertise: advertise.clone().or(addresses.advertise), ..addresses }))
+}
+
+fn host_name() -> anyhow::Result<String> {
+    let whole = nix::sys::utsname::uname()?.nodename().to_string_lossy().into_owned();
+    let name = short_name(&whole);
+    ensure!(
+        name != "localhost" && check_name(name).is_ok(),
+        "this host is called {whole:?}, which does not suit a member; choose a name with --name"
+    );
+    Ok(name.to_owned())
+}
+
+/// The address from which this host reaches `peer`, or else its only address.
+fn host_address(peer: Option<&str>) -> anyhow::Result<IpAddr> {
+    let (all, source) = (host_addresses::read()?, peer.and_then(own_address::source_address_for));
+    let towards_peer = all.iter().filter(|own| Some(own.address) == source);
+    only_address(towards_peer).or_else(|_| only_address(&all)).map_err(|found| {
+        let found = Vec::from_iter(found.iter().map(ToString::to_string));
+        match found.is_empty() {
+            true => anyhow!("this host has no address for other members; name one with --listen"),
+            false => {
+                anyhow!("this host has the addresses {}; choose with --listen", found.join(", "))
+            }
+        }
+    })
 }
 
 /// Prints the result of an `init` or `join` that had already been run.
@@ -64,13 +113,14 @@ pub(crate) fn join(target: &Target, args: &Join) -> anyhow::Result<()> {
         Some(file) => config::read(file)?.parse().context("--token-file")?,
         None => args.token.as_deref().unwrap_or_default().parse().context("--token")?,
     };
-    if member_address::rejoin(target, args, &token)? {
+    let data_dir = target.data_dir();
+    let (name, addresses) = name_and_addresses(data_dir, &args.member, Some(&args.peer))?;
+    if member_address::rejoin(target, args, &name, &addresses, &token)? {
         return Ok(());
     }
-    let (data_dir, addresses) = (target.data_dir(), Addresses::from(&args.addresses));
     own_address::check_reachable(&addresses.listen)?;
     own_address::check_here(&addresses.listen).context("--listen")?;
-    let pending = prepare_join(data_dir, &args.name, addresses, token)?;
+    let pending = prepare_join(data_dir, &name, addresses, token)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let answer = runtime.block_on(request_admission(&pending, args))?;
     let directory = complete_join(pending, answer)?;

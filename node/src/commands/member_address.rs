@@ -56,14 +56,19 @@ fn save_own_address(data_dir: &Path, node: &str, address: &str) -> anyhow::Resul
 
 /// Handles `join` on a machine that is already a member of the token's cluster. Changes at most the
 /// address, and leaves the token unused. Returns false if the machine is not such a member.
-pub(crate) fn rejoin(target: &Target, args: &Join, token: &Token) -> anyhow::Result<bool> {
+pub(crate) fn rejoin(
+    target: &Target,
+    args: &Join,
+    name: &str,
+    addresses: &Addresses,
+    token: &Token,
+) -> anyhow::Result<bool> {
     let Ok((settings, identity)) = Identity::read(target.data_dir()) else { return Ok(false) };
-    let (name, addresses) = (&args.name, Addresses::from(&args.addresses));
-    if settings.name != *name || token.ca() != identity.ca_fingerprint() {
+    if settings.name != name || token.ca() != identity.ca_fingerprint() {
         return Ok(false);
     }
     let accepts = is_member(&identity, &args.peer)?;
-    if settings.addresses() == addresses && accepts != Some(false) {
+    if settings.addresses() == *addresses && accepts != Some(false) {
         return init::print_existing(&settings, args.output).map(|()| true);
     }
     if settings.address() == addresses.public() || accepts != Some(true) {

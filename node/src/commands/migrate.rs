@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail, ensure};
 use leasehold_daemon::member::cluster_file::ClusterFile;
 use leasehold_daemon::support::out;
-use leasehold_model::Role;
+use leasehold_model::{Config, Role};
 use leasehold_node_config::keepalived;
 use leasehold_node_core::changes::migration::{
     IMPORT_MESSAGE, Phase, RehearsedGroup, Report, SWITCH_FAILED, VERIFICATION_MAX, WAY_BACK,
@@ -74,14 +74,31 @@ fn rehearse(target: &Target, files: &[(String, PathBuf)]) -> anyhow::Result<()> 
         );
     }
     let config = config::merge(files, |sources| keepalived::lost_at_stop(sources, &Disk))?;
-    let message = IMPORT_MESSAGE.to_owned();
-    config::submit(
-        target,
-        &config,
-        ApplyRequest { rehearse: true, message, ..Default::default() },
-    )?;
-    write_cluster_file(target)?;
+    start_rehearsal(target, &config, None)?;
     show_rehearsal(target)
+}
+
+/// For `setup`, which may be run again: a cluster that has a configuration keeps it.
+pub(super) fn rehearse_unless_configured(target: &Target, imported: &Config) -> anyhow::Result<()> {
+    let phase = call(target, request(Action::Progress))?.phase;
+    let (current, revision) = config::fetch_current(target)?;
+    if current == Config::default() {
+        start_rehearsal(target, imported, Some(revision))?;
+    } else if phase != Phase::Rehearsal {
+        return Ok(());
+    }
+    show_rehearsal(target)
+}
+
+fn start_rehearsal(
+    target: &Target,
+    config: &Config,
+    if_revision: Option<u64>,
+) -> anyhow::Result<()> {
+    let message = IMPORT_MESSAGE.to_owned();
+    let request = ApplyRequest { rehearse: true, message, if_revision, ..Default::default() };
+    config::submit(target, config, request)?;
+    write_cluster_file(target)
 }
 
 /// Makes this host's cluster file match the cluster, if it has such a file.
@@ -207,7 +224,7 @@ fn render(report: &Report) -> String {
     } else if report.problems.is_empty() && report.objections.is_empty() {
         "If keepalived finds the same, run `leasehold migrate switch --ignore-failing-checks`."
     } else {
-        "Repair that on the host, or edit the cluster file and run `leasehold reload`."
+        "Repair that on the host, or change the configuration with `leasehold edit`."
     };
     let parts = [
         section("Rehearsal:", report.groups.iter().map(group)),

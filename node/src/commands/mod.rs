@@ -32,6 +32,7 @@ pub(crate) mod rejoin;
 pub(crate) mod revisions;
 pub(crate) mod rs;
 pub(crate) mod run;
+pub(crate) mod setup;
 pub(crate) mod show;
 pub(crate) mod static_pod;
 pub(crate) mod timing;
@@ -47,6 +48,8 @@ use crate::support::client;
 pub(crate) fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let target = client::Target::from(&arguments);
     let done = match arguments.command {
+        Command::Setup(args) => setup::setup(&args),
+        Command::SetupAgent => setup::agent::serve(&target),
         Command::Init(args) => init::init(&arguments.data_dir, &args),
         Command::Join(args) => init::join(&target, &args),
         Command::Run(_) if std::process::id() == 1 => {

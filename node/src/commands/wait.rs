@@ -13,7 +13,7 @@ use super::show;
 use crate::args::Output;
 use crate::support::client::Target;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The conditions of a member that is missing, or could not take over yet.
 const NOT_READY: [Code; 12] = [
@@ -46,7 +46,7 @@ pub(crate) fn wait(target: &Target, timeout: Duration, output: Output) -> anyhow
 }
 
 /// Returns the verdict's headline if the cluster is ready.
-fn check_ready(target: &Target) -> anyhow::Result<String> {
+pub(super) fn check_ready(target: &Target) -> anyhow::Result<String> {
     let status = show::fetch(target)?;
     let health = health::of_status(&status)?;
     // A leader of an earlier version lists no conditions, so a rolling upgrade relies on `nodes`.

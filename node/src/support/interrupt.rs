@@ -10,15 +10,27 @@ use tokio::io::unix::AsyncFd;
 /// Awaits `change`. On SIGINT, advises the operator to check the outcome with the subcommand
 /// `verify_with`.
 pub(crate) async fn warn_during<T>(verify_with: &str, change: impl Future<Output = T>) -> T {
-    let warn = || {
-        // On a terminal, start a new line: the cursor is after the progress line and `^C`.
-        let newline = if std::io::stderr().is_terminal() { "\n" } else { "" };
-        out::note(&format!(
-            "{newline}leasehold: interrupted; the change may or may not have been applied; check \
-             with `leasehold {verify_with}`"
-        ));
-    };
-    before_signal(Signal::SIGINT, warn, change).await
+    let advice = format!(
+        "the change may or may not have been applied; check with `leasehold {verify_with}`"
+    );
+    before_signal(Signal::SIGINT, || warn(&advice), change).await
+}
+
+/// Runs `work`, which blocks. On SIGINT, gives the operator this advice.
+pub(crate) fn advise_during(
+    advice: &str,
+    work: impl FnOnce() -> anyhow::Result<()> + Send + 'static,
+) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    // The thread starts only when the signal is blocked, so it has blocked it too.
+    let work = async { tokio::task::spawn_blocking(work).await };
+    runtime.block_on(before_signal(Signal::SIGINT, || warn(advice), work))?
+}
+
+fn warn(advice: &str) {
+    // On a terminal, start a new line: the cursor is after the progress line and `^C`.
+    let newline = if std::io::stderr().is_terminal() { "\n" } else { "" };
+    out::note(&format!("{newline}leasehold: interrupted; {advice}"));
 }
 
 /// Awaits `work` on a single-threaded runtime. If `signal` arrives, calls `notify` and then lets
@@ -45,12 +57,14 @@ async fn before_signal<T>(
     let _ = signals.thread_block();
     let mut work = std::pin::pin!(work);
     let finished = tokio::select! {
-        result = &mut work => Some(result),
+        // The work may have failed because the signal has ended its child process.
+        biased;
         // The descriptor is never read, so the signal stays pending.
         Ok(_) = pending.readable() => {
             notify();
             None
         }
+        result = &mut work => Some(result),
     };
     let _ = signals.thread_unblock();
     match finished {

@@ -17,7 +17,7 @@ const UNIT_DIRS: [&str; 4] = [
 ];
 
 /// Has a data directory for each instance of `leasehold-witness@.service`.
-const WITNESS_DATA_DIRS: &str = "/var/lib/leasehold-witness";
+pub(crate) const WITNESS_DATA_DIRS: &str = "/var/lib/leasehold-witness";
 
 /// The command that starts the daemon for `data_dir` on this machine.
 pub(crate) fn how_to_start(data_dir: &Path) -> String {
@@ -26,12 +26,18 @@ pub(crate) fn how_to_start(data_dir: &Path) -> String {
 
 /// What to do if no daemon answers in `data_dir`.
 pub(crate) fn advice_without_daemon(data_dir: &Path) -> String {
-    let is_unused = data_dir == Path::new(DATA_DIR)
-        && !Directory::is_occupied(data_dir)
-        && !Path::new(DEFAULT_PATH).exists();
-    let witnesses = std::fs::read_dir(WITNESS_DATA_DIRS).into_iter().flatten().flatten();
-    if is_unused && let Some(witness) = witnesses.map(|entry| entry.path()).min() {
-        return format!("for this host's witness, add --data-dir {}", witness.display());
+    if data_dir == Path::new(DATA_DIR) && !has_director() {
+        let witnesses = witness_data_dirs();
+        let options = witnesses.iter().map(|path| format!("--data-dir {}", path.display()));
+        return match witnesses.is_empty() {
+            true => {
+                "this host is in no cluster; make one with `leasehold setup`, or check --data-dir"
+                    .to_owned()
+            }
+            false => {
+                format!("for this host's witness, add {}", Vec::from_iter(options).join(" or "))
+            }
+        };
     }
     if let Some(error) = obstacle_to_first_start(data_dir) {
         return format!("it cannot start: {error:#}");
@@ -43,6 +49,31 @@ pub(crate) fn advice_without_daemon(data_dir: &Path) -> String {
         ),
         None => "start it with `leasehold run`, or check --data-dir".to_owned(),
     }
+}
+
+/// The data directory that commands use if this host has one witness, and no director.
+pub(crate) fn only_witness() -> Option<PathBuf> {
+    let [only] = witness_data_dirs().try_into().ok()?;
+    (!has_director()).then_some(only)
+}
+
+fn has_director() -> bool {
+    let data_dir = Path::new(DATA_DIR);
+    // Other users than root can't look into the directory.
+    let is_closed = data_dir.exists() && std::fs::read_dir(data_dir).is_err();
+    is_closed || Directory::is_occupied(data_dir) || Path::new(DEFAULT_PATH).exists()
+}
+
+/// A witness that has left keeps an empty directory, which does not count.
+fn witness_data_dirs() -> Vec<PathBuf> {
+    let entries = std::fs::read_dir(WITNESS_DATA_DIRS).into_iter().flatten().flatten();
+    let is_used = |path: &PathBuf| {
+        let name = path.file_name().unwrap_or_default();
+        Directory::is_occupied(path) || witness_file_of(&name.to_string_lossy()).exists()
+    };
+    let mut all = Vec::from_iter(entries.map(|entry| entry.path()).filter(is_used));
+    all.sort();
+    all
 }
 
 /// What is wrong with the cluster file or the secret of a host that is not a member yet.
@@ -66,8 +97,11 @@ pub(crate) fn cluster_file(data_dir: &Path) -> Option<PathBuf> {
 
 /// The cluster file of the instance of `leasehold-witness@.service` that has `data_dir`, if any.
 pub(crate) fn witness_file(data_dir: &Path) -> Option<PathBuf> {
-    let default = Path::new(DEFAULT_PATH);
-    Some(default.with_file_name(witness_instance(data_dir)?).join(default.file_name()?))
+    witness_instance(data_dir).map(|instance| witness_file_of(&instance))
+}
+
+pub(crate) fn witness_file_of(instance: &str) -> PathBuf {
+    Path::new(DEFAULT_PATH).with_file_name(instance).join("cluster.toml")
 }
 
 fn witness_instance(data_dir: &Path) -> Option<String> {
@@ -84,9 +118,16 @@ fn installed_unit(data_dir: &Path) -> Option<String> {
         true => ("leasehold", String::new()),
         false => ("leasehold-witness@", witness_instance(data_dir)?),
     };
-    let has_unit = |folder: &&str| Path::new(folder).join(format!("{template}.service")).exists();
-    let is_installed = Path::new("/run/systemd/system").exists() && UNIT_DIRS.iter().any(has_unit);
+    let is_installed = has_systemd() && has_file(&format!("{template}.service"));
     is_installed.then(|| format!("{template}{instance}"))
+}
+
+pub(crate) fn has_systemd() -> bool {
+    Path::new("/run/systemd/system").exists()
+}
+
+pub(crate) fn has_file(unit_file: &str) -> bool {
+    UNIT_DIRS.iter().any(|folder| Path::new(folder).join(unit_file).exists())
 }
 
 fn start_command(data_dir: &Path, unit: Option<&str>) -> String {

@@ -43,9 +43,15 @@ pub struct SharedSecret {
 }
 
 impl SharedSecret {
+    /// The content of a new secret's file.
+    #[must_use]
+    pub fn generate() -> String {
+        format!("{}\n", hex(&rand::random::<[u8; 32]>()))
+    }
+
     /// Writes a new secret to `path`. Fails if the file exists.
     pub fn create(path: &Path) -> Result<(), Error> {
-        files::create_secret(path, &generate())
+        files::create_secret(path, &Self::generate())
     }
 
     /// Atomically replaces the directors' secret in `path`. The file keeps its owner and mode.
@@ -57,7 +63,7 @@ impl SharedSecret {
         let target = path.canonicalize().map_err(Error::io("read", path))?;
         let name = target.file_name().unwrap_or_default().to_string_lossy();
         let mode = fs::metadata(path).map_err(Error::io("read", path))?.permissions();
-        files::write(target.parent().unwrap_or(&target), &name, generate().as_bytes())?;
+        files::write(target.parent().unwrap_or(&target), &name, Self::generate().as_bytes())?;
         fs::set_permissions(path, mode).map_err(Error::io("set the permissions of", path))
     }
 
@@ -125,10 +131,6 @@ impl SharedSecret {
             Role::Witness => Some(&self.of_witnesses),
         }
     }
-}
-
-fn generate() -> String {
-    format!("{}\n", hex(&rand::random::<[u8; 32]>()))
 }
 
 fn read_text(path: &Path) -> Result<String, Error> {

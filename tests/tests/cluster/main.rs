@@ -20,5 +20,6 @@ mod recover;
 mod rejected_callers;
 mod repeatable;
 mod restored;
+mod setup;
 mod timing;
 mod witness;

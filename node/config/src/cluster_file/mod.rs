@@ -113,7 +113,9 @@ impl ClusterSection {
     }
 }
 
-fn with_port(host: &str) -> String {
+/// Adds the default port, unless `host` has a port.
+#[must_use]
+pub fn with_port(host: &str) -> String {
     if host.parse::<Ipv6Addr>().is_ok() {
         format!("[{host}]:{DEFAULT_PORT}")
     } else if host.ends_with(']') || !host.contains(':') {

@@ -92,7 +92,7 @@ pub fn notice<'a>(
 }
 
 /// The source address that this machine would use to reach `peer`. No packet is sent.
-fn source_address_for(peer: &str) -> Option<IpAddr> {
+pub fn source_address_for(peer: &str) -> Option<IpAddr> {
     let peer = *resolve(peer).ok()?.first()?;
     let any: IpAddr =
         if peer.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };

@@ -47,9 +47,10 @@ const ENABLED: [&str; 3] = [
     "/lib/systemd/system/systemd-networkd-wait-online.service",
 ];
 
-/// Units that must not start. A later step unmasks NetworkManager. The other units would only waste
+/// Units that must not start. Later steps unmask NetworkManager and ssh. The other units would only waste
 /// time.
-const MASKED: [&str; 8] = [
+const MASKED: [&str; 9] = [
+    "ssh.service",
     "NetworkManager.service",
     "NetworkManager-wait-online.service",
     "e2scrub_reap.service",

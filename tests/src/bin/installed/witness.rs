@@ -65,7 +65,7 @@ fn cluster_file() -> String {
 /// Runs the commands of docs/witness.md.
 fn set_up(guest: &mut Guest) -> Result<()> {
     guest.show("dpkg -i new.deb")?;
-    let commands = &examples("witness.md", "sh")[0];
+    let commands = &examples("witness.md", "sh")[1];
     let (_, commands) = commands.split_once("# on the witness\n").context("witness.md")?;
     commands.lines().try_for_each(|line| guest.show(line).map(drop))?;
     guest.show(&format!("{CLI} wait --timeout {}s", LONG.as_secs())).map(drop)

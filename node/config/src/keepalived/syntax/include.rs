@@ -1,10 +1,12 @@
 //! Resolves `include` and its stricter variants to files, and reports those that are missing.
 
+use serde::{Deserialize, Serialize};
+
 use super::lex::Char;
 use crate::keepalived::report::Report;
 
 /// The directory entries that an include pattern matches.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Included {
     /// Name and text of each file, sorted by name.
     pub files: Vec<(String, String)>,

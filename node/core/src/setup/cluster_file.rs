@@ -1,0 +1,160 @@
+//! Writes the cluster file of a new cluster, and reads the files that the hosts have already.
+
+use std::fmt::Write;
+use std::net::{IpAddr, SocketAddr};
+
+use leasehold_model::{Config, Instance, Role};
+use leasehold_node_config::cluster_file::{self, ClusterSection, ListedMember};
+use leasehold_node_config::document;
+
+use super::addresses::{VipPlaces, list, member_address, place_vips};
+use super::{Choices, Goal, Host, Refusal, names};
+
+const INSTANCE: &str = "VI_1";
+
+/// The priority of the first director. The others have none, and so come last.
+const FIRST_PRIORITY: u8 = 150;
+
+#[derive(Clone, Debug)]
+pub(super) struct File {
+    pub(super) text: String,
+    pub(super) section: ClusterSection,
+    pub(super) config: Config,
+}
+
+impl File {
+    /// `name` says in an error where the text is from.
+    pub(super) fn parse(name: &str, text: &str) -> Result<Self, Refusal> {
+        let refusal = |error: &dyn std::fmt::Display| Refusal(error.to_string());
+        let (section, rest) = cluster_file::split(text);
+        let section = cluster_file::parse(name, &section).map_err(|error| refusal(&error))?;
+        let (config, diagnostics) = document::parse_toml(name, &rest);
+        match diagnostics.iter().find(|diagnostic| diagnostic.is_error()) {
+            Some(error) => Err(refusal(error)),
+            None => Ok(Self { text: text.to_owned(), section, config: config.unwrap_or_default() }),
+        }
+    }
+
+    /// The file of a cluster that has not been founded yet.
+    pub(super) fn new(goal: &Goal, choices: &Choices, hosts: &[Host]) -> Result<Self, Refusal> {
+        let text = match goal {
+            Goal::File(text) => text.clone(),
+            Goal::Keepalived(config) => members(hosts, &vips_of(config), choices)?,
+            Goal::Vips(wanted) => {
+                let places = place_vips(wanted, hosts, choices)?;
+                let addresses = Vec::from_iter(wanted.iter().map(|vip| vip.address));
+                let vrid = choices.vrid.unwrap_or_else(|| free_vrid(&addresses, hosts));
+                members(hosts, &addresses, choices)? + &instance(hosts, &places, vrid)
+            }
+        };
+        Self::parse("the cluster file", &format!("{}\n", text.trim_end()))
+    }
+
+    /// The comments and the layout do not count.
+    pub(super) fn says_the_same_as(&self, other: &Self) -> bool {
+        let settings = |file: &Self| ClusterSection {
+            directors: [].into(),
+            witnesses: [].into(),
+            ..file.section.clone()
+        };
+        self.has_members_of(other)
+            && settings(self) == settings(other)
+            && self.config == other.config
+    }
+
+    pub(super) fn has_members_of(&self, other: &Self) -> bool {
+        self.section.members() == other.section.members()
+    }
+
+    /// A witness needs only the members, so it gets none of the configuration's passwords.
+    pub(super) fn for_witness(&self) -> String {
+        let ClusterSection { directors, witnesses, .. } = self.section.clone();
+        let section = ClusterSection { directors, witnesses, ..ClusterSection::default() };
+        format!("{}\n", section.to_toml().trim_end())
+    }
+
+    /// Each host's entry, if the file lists these hosts and no others.
+    pub(super) fn entries(&self, hosts: &[Host]) -> Result<Vec<ListedMember>, Refusal> {
+        let mut members = self.section.members();
+        let entry = |host: &Host| {
+            let position = members.iter().position(|member| host.facts.is_listed_as(member));
+            position.map(|position| members.remove(position)).ok_or_else(|| {
+                let reason = format!("{} has no address of the cluster file", host.destination);
+                Refusal::new(reason, "correct the file, or name the right host")
+            })
+        };
+        let entries = hosts.iter().map(entry).collect::<Result<_, _>>()?;
+        if members.is_empty() {
+            return Ok(entries);
+        }
+        let missing = list(members.iter().map(|member| &member.name));
+        Err(Refusal::new(
+            format!("the cluster file also lists {missing}"),
+            "name all hosts or none",
+        ))
+    }
+}
+
+pub(super) fn vips_of(config: &Config) -> Vec<IpAddr> {
+    config.instances.values().flat_map(Instance::vips).map(|vip| vip.address).collect()
+}
+
+/// The `[cluster]` section.
+fn members(hosts: &[Host], vips: &[IpAddr], choices: &Choices) -> Result<String, Refusal> {
+    let mut section = ClusterSection { timing: choices.timing.clone(), ..Default::default() };
+    for (host, name) in hosts.iter().zip(names(hosts)) {
+        if section.members().iter().any(|member| member.name == name) {
+            let reason = format!("two hosts would be called {name}");
+            return Err(Refusal::new(reason, format!("name them, as in ds2={}", host.destination)));
+        }
+        let address = member_address(host, hosts, vips, choices.network)?;
+        let with_port = choices.port.map(|port| SocketAddr::new(address, port).to_string());
+        let table = match host.role {
+            Role::Director => &mut section.directors,
+            Role::Witness => &mut section.witnesses,
+        };
+        table.insert(name, with_port.unwrap_or_else(|| address.to_string()));
+    }
+    Ok(section.to_toml())
+}
+
+fn instance(hosts: &[Host], VipPlaces { vips, interfaces }: &VipPlaces, vrid: u8) -> String {
+    let quoted = |text: &str| toml::Value::from(text).to_string();
+    let mut text = format!("[instance.{INSTANCE}]\nvirtual_router_id = {vrid}\n");
+    let _ = writeln!(text, "interface = {}", quoted(&interfaces[0]));
+    // An advert has room for only one family.
+    let (advertised, others): (Vec<_>, Vec<_>) =
+        vips.iter().partition(|(address, _)| address.is_ipv4() == vips[0].0.is_ipv4());
+    for (key, vips) in [("virtual_ipaddress", advertised), ("virtual_ipaddress_excluded", others)] {
+        let all = list(vips.iter().map(|(address, prefix)| format!("\"{address}/{prefix}\"")));
+        if !all.is_empty() {
+            let _ = writeln!(text, "{key} = [{all}]");
+        }
+    }
+    let named = hosts.iter().zip(names(hosts)).filter(|(host, _)| host.role == Role::Director);
+    for (nth, ((_, name), interface)) in named.zip(interfaces).enumerate() {
+        let is_bare = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
+        let key = if is_bare { name } else { quoted(&name) };
+        if nth == 0 {
+            let _ = writeln!(text, "director.{key}.priority = {FIRST_PRIORITY}");
+        } else if *interface != interfaces[0] {
+            let _ = writeln!(text, "director.{key}.interface = {}", quoted(interface));
+        }
+    }
+    text
+}
+
+/// The VRID of an interrupted run. Otherwise the VIP's last byte, which differs from that of other
+/// VIPs on the link, or the next number that no other router advertises.
+fn free_vrid(vips: &[IpAddr], hosts: &[Host]) -> u8 {
+    let mut files = hosts.iter().filter_map(|host| host.facts.director.file.as_ref());
+    let earlier = files.find_map(|text| {
+        Some(File::parse("", text).ok()?.config.instances.get(INSTANCE)?.virtual_router_id)
+    });
+    let first = match vips[0] {
+        IpAddr::V4(address) => address.octets()[3],
+        IpAddr::V6(address) => address.octets()[15],
+    };
+    let is_free = |vrid: &u8| hosts.iter().all(|host| !host.facts.vrids.contains(vrid));
+    earlier.or_else(|| (first.max(1)..=u8::MAX).chain(1..first).find(is_free)).unwrap_or(1)
+}

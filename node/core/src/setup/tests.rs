@@ -1,0 +1,312 @@
+//! Plans for hosts in each state between bare and serving.
+
+use leasehold_model::Role;
+
+use super::cluster_file::File;
+use super::*;
+
+const ALL: [Step; 4] = [Step::Install, Step::WriteSecret, Step::WriteFile, Step::Start];
+
+const SECRET: SecretFacts = SecretFacts { fingerprint: 7, is_directors: true };
+
+fn address(interface: &str, text: &str) -> HostAddress {
+    let (address, prefix) = text.split_once('/').unwrap();
+    let (address, prefix) = (address.parse().unwrap(), prefix.parse().unwrap());
+    HostAddress { interface: interface.to_owned(), address, prefix, suits_member: true }
+}
+
+/// ds1, ds2 and so on, with one interface in the VIP's network.
+fn bare(count: usize) -> Vec<Host> {
+    let host = |nth| Host {
+        destination: format!("root@lb{nth}.example"),
+        name: None,
+        role: Role::Director,
+        facts: HostFacts {
+            hostname: format!("ds{nth}.example"),
+            addresses: vec![address("eth0", &format!("192.0.2.{nth}/24"))],
+            interfaces: ["eth0".to_owned()].into(),
+            macs: [format!("mac{nth}")].into(),
+            ..HostFacts::default()
+        },
+    };
+    (1..=count).map(host).collect()
+}
+
+fn pair_and_witness() -> Vec<Host> {
+    let mut hosts = bare(3);
+    hosts[2].role = Role::Witness;
+    hosts
+}
+
+fn goal(vips: &str) -> Goal {
+    let vip = |text: &str| WantedVip { address: text.parse().unwrap(), prefix: None };
+    Goal::Vips(vips.split(' ').map(vip).collect())
+}
+
+fn usual(hosts: &[Host]) -> Result<Plan, Refusal> {
+    plan(&goal("192.0.2.100"), &Choices::default(), hosts)
+}
+
+#[track_caller]
+fn assert_refused<T: std::fmt::Debug>(result: Result<T, Refusal>, words: &str) {
+    let line = result.unwrap_err().to_string();
+    assert!(line.contains(words) && line.contains("; ") && !line.contains('\n'), "{line}");
+}
+
+fn unit<'a>(host: &'a mut Host, member: &PlannedMember) -> &'a mut UnitFacts {
+    match &member.instance {
+        None => &mut host.facts.director,
+        Some(name) => host.facts.witnesses.entry(name.clone()).or_default(),
+    }
+}
+
+fn take(step: Step, host: &mut Host, member: &PlannedMember) {
+    let is_directors = member.instance.is_none();
+    match step {
+        Step::Install => host.facts.installation = Installation::Complete,
+        Step::OpenFirewall(_) => {}
+        Step::WriteSecret => {
+            unit(host, member).secret = Some(SecretFacts { is_directors, ..SECRET })
+        }
+        Step::WriteFile => unit(host, member).file = Some(member.file.clone()),
+        Step::Start => {
+            let unit = unit(host, member);
+            (unit.is_enabled, unit.is_active) = (true, true);
+        }
+    }
+}
+
+/// The hosts after a whole run.
+fn serving(mut hosts: Vec<Host>) -> Vec<Host> {
+    let plan = usual(&hosts).unwrap();
+    for (host, member) in hosts.iter_mut().zip(&plan.members) {
+        ALL.into_iter().for_each(|step| take(step, host, member));
+        let (listen, config) = (member.listed.address.clone(), Some(plan.config.clone()));
+        unit(host, member).membership = Some(Membership { cluster: "a".into(), listen, config });
+    }
+    hosts
+}
+
+#[test]
+fn three_bare_hosts_get_the_file_of_the_manual() {
+    let plan = usual(&bare(3)).unwrap();
+    let file = "[cluster.directors]\nds1 = \"192.0.2.1\"\nds2 = \"192.0.2.2\"\nds3 = \"192.0.2.3\"\n\n\
+                [instance.VI_1]\nvirtual_router_id = 100\ninterface = \"eth0\"\n\
+                virtual_ipaddress = [\"192.0.2.100/24\"]\ndirector.ds1.priority = 150\n";
+    for member in &plan.members {
+        assert_eq!((member.file.as_str(), &member.steps[..]), (file, &ALL[..]));
+    }
+}
+
+#[test]
+fn after_any_step_the_next_plan_has_just_the_rest() {
+    let mut hosts = pair_and_witness();
+    let mut rest = usual(&hosts).unwrap().members;
+    for (step, nth) in ALL.into_iter().flat_map(|step| (0..3).map(move |nth| (step, nth))) {
+        take(step, &mut hosts[nth], &rest[nth]);
+        rest[nth].steps.remove(0);
+        // The cluster's own adverts must not change the VRID.
+        hosts[0].facts.vrids.extend((step == Step::Start).then_some(100));
+        for (again, rest) in usual(&hosts).unwrap().members.iter().zip(&rest) {
+            let of = |member: &PlannedMember| {
+                (member.steps.clone(), member.file.clone(), member.unit_name())
+            };
+            assert_eq!(of(again), of(rest), "after {step:?} on host {nth}");
+        }
+    }
+}
+
+#[test]
+fn an_edited_cluster_is_recognised_and_a_reinstalled_host_gets_its_files() {
+    let mut hosts = serving(bare(3));
+    let edited = hosts[0].facts.director.file.clone().unwrap() + "director.ds2.priority = 200\n";
+    hosts[0].facts.director.file = Some(edited.clone());
+    assert!(usual(&hosts).unwrap().members.iter().all(|member| member.steps.is_empty()));
+    hosts[2] = bare(3).remove(2);
+    let again = usual(&hosts).unwrap();
+    assert_eq!((&again.members[2].steps[..], &again.members[2].file), (&ALL[..], &edited));
+    assert!(again.is_configured);
+}
+
+#[test]
+fn a_cluster_that_exists_is_never_changed() {
+    let (hosts, choices) = (serving(bare(3)), Choices::default());
+    assert_refused(plan(&goal("192.0.2.101"), &choices, &hosts), "already, without 192.0.2.101");
+    let text = hosts[0].facts.director.file.clone().unwrap();
+    assert!(plan(&Goal::File(format!("# mine\n{text}")), &choices, &hosts).is_ok());
+    let other = Goal::File(text.replace("150", "151"));
+    assert_refused(plan(&other, &choices, &hosts), "with another configuration");
+    let with = |choices| plan(&goal("192.0.2.100"), &choices, &hosts);
+    assert!(with(Choices { port: Some(7400), vrid: Some(100), ..Choices::default() }).is_ok());
+    assert_refused(with(Choices { port: Some(7401), ..Choices::default() }), "another --port");
+    assert_refused(with(Choices { vrid: Some(7), ..Choices::default() }), "interface or VRID");
+
+    // The operator has gone back to keepalived.
+    let mut stopped = hosts.clone();
+    stopped.iter_mut().for_each(|host| host.facts.director.is_active = false);
+    assert_refused(plan(&Goal::Keepalived(Box::default()), &choices, &stopped), "is stopped");
+}
+
+#[test]
+fn a_host_of_another_cluster_is_refused() {
+    let words = "lb1.example is a member of another cluster, which has ds1, ds2, ds3";
+    let mut more = serving(bare(3));
+    assert_refused(usual(&more[..2]), words);
+    more.push(bare(4).remove(3));
+    assert_refused(usual(&more), words);
+
+    let mut by_tokens = serving(bare(3));
+    by_tokens[1].facts.director.file = None;
+    assert_refused(usual(&by_tokens), "lb2.example is a member of another cluster");
+
+    let mut elsewhere = bare(3);
+    elsewhere[1].facts.director.is_active = true;
+    assert_refused(usual(&elsewhere), "with data in another directory");
+
+    let mut twins = serving(bare(3));
+    twins[2].facts.director.membership.as_mut().unwrap().cluster = "b".into();
+    assert_refused(usual(&twins), "lb3.example has the data of another cluster");
+
+    let mut only_witness = pair_and_witness();
+    only_witness[2] = serving(pair_and_witness()).remove(2);
+    assert_refused(usual(&only_witness), "lb3.example has the data of another cluster");
+}
+
+#[test]
+fn a_witness_gets_only_the_members_and_may_serve_two_clusters_on_two_ports() {
+    let mut hosts = pair_and_witness();
+    let witness = usual(&hosts).unwrap().members.remove(2);
+    assert_eq!(witness.file_path(), "/etc/leasehold/ds1/cluster.toml");
+    assert!(
+        witness.file.ends_with("[cluster.witnesses]\nds3 = \"192.0.2.3\"\n"),
+        "{}",
+        witness.file
+    );
+
+    hosts[2] = serving(pair_and_witness()).remove(2);
+    hosts[1].name = Some("other".into());
+    assert_refused(usual(&hosts), "another cluster, on port 7400");
+    let choices = Choices { port: Some(7401), ..Choices::default() };
+    let second = plan(&goal("192.0.2.100"), &choices, &hosts).unwrap().members.remove(2);
+    assert_eq!(second.unit_name(), "leasehold-witness@ds1-2");
+}
+
+#[test]
+fn no_file_and_no_secret_is_replaced() {
+    let mut hosts = bare(3);
+    let text = usual(&hosts).unwrap().members.remove(0).file;
+    hosts[1].facts.director.file = Some(text.replace("150", "151"));
+    assert_refused(usual(&hosts), "lb2.example has another /etc/leasehold/cluster.toml");
+    hosts[1].facts.director.file = Some(text + "hunter2");
+    assert!(!usual(&hosts).unwrap_err().to_string().contains("hunter2"));
+
+    let mut hosts = pair_and_witness();
+    hosts[1].facts.director.secret = Some(SECRET);
+    assert_eq!(usual(&hosts).unwrap().secret_source, 1);
+    hosts[0].facts.director.secret = Some(SecretFacts { fingerprint: 8, ..SECRET });
+    assert_refused(usual(&hosts), "have different secrets");
+    hosts[0].facts.director.secret = Some(SecretFacts { is_directors: false, ..SECRET });
+    assert_refused(usual(&hosts), "lb1.example has the secret of a witness");
+}
+
+#[test]
+fn a_vip_is_free_unless_somebody_outside_the_cluster_has_it() {
+    let answer = |mac: &str| {
+        [(
+            "192.0.2.100".parse().unwrap(),
+            Vec::from_iter(mac.split_terminator(' ').map(String::from)),
+        )]
+    };
+    let check =
+        |hosts: &[Host], mac| usual(hosts).unwrap().check_vips_are_free(hosts, &answer(mac));
+    let mut hosts = pair_and_witness();
+    hosts[2]
+        .facts
+        .addresses
+        .push(HostAddress { suits_member: false, ..address("lo", "192.0.2.100/32") });
+    assert_eq!(check(&hosts, ""), Ok(()));
+    assert_refused(check(&hosts, "printer"), "in use: printer answers");
+    hosts[2].facts.addresses.pop();
+    hosts[0].facts.addresses.push(address("eth0", "192.0.2.100/24"));
+    assert_refused(check(&hosts, ""), "in use: root@lb1.example has it");
+    let mut hosts = serving(hosts);
+    assert_eq!(check(&hosts, "mac1"), Ok(()));
+    // The VIP is served by hand.
+    hosts[0].facts.director.is_active = false;
+    assert_refused(check(&hosts, "mac1"), "in use");
+}
+
+#[test]
+fn names_are_the_hosts_own_unless_those_are_alike() {
+    let mut hosts = bare(3);
+    hosts[0].name = Some("first".into());
+    assert_eq!(names(&hosts), ["first", "ds2", "ds3"]);
+    hosts.iter_mut().for_each(|host| host.facts.hostname = "debian".into());
+    hosts[2].destination = "192.0.2.3".into();
+    assert_eq!(names(&hosts), ["first", "lb2", "192.0.2.3"]);
+    hosts[0].name = Some("lb2".into());
+    assert_refused(usual(&hosts), "two hosts would be called lb2");
+}
+
+#[test]
+fn addresses_interfaces_and_the_vrid_are_found() {
+    let mut hosts = pair_and_witness();
+    hosts[1].facts.addresses =
+        vec![address("mgmt", "10.0.0.2/24"), address("ens3", "192.0.2.2/24")];
+    hosts[2].facts.addresses = vec![address("eth0", "10.0.0.3/24")];
+    for (nth, host) in hosts.iter_mut().enumerate() {
+        let interface = if nth == 1 { "ens3" } else { "eth0" };
+        host.facts.addresses.push(address("docker0", "172.17.0.1/16"));
+        host.facts.addresses.push(address(interface, &format!("2001:db8::{}/64", nth + 1)));
+    }
+    hosts[1].facts.vrids = [100, 101].into();
+    let text = plan(&goal("192.0.2.100 2001:db8::100"), &Choices::default(), &hosts)
+        .unwrap()
+        .members
+        .remove(0)
+        .file;
+    for line in [
+        "ds2 = \"192.0.2.2\"",
+        "ds3 = \"10.0.0.3\"",
+        "virtual_router_id = 102",
+        "virtual_ipaddress_excluded = [\"2001:db8::100/64\"]",
+        "director.ds2.interface = \"ens3\"",
+    ] {
+        assert!(text.contains(line), "{line} is not in {text}");
+    }
+    hosts[2].facts.addresses = vec![address("eth0", "10.0.0.3/24"), address("eth0", "fd00::3/64")];
+    let over_ipv6 = plan(&goal("2001:db8::100"), &Choices::default(), &hosts).unwrap();
+    assert!(over_ipv6.members.iter().all(|member| member.listed.address.starts_with('[')));
+}
+
+#[test]
+fn what_is_not_clear_is_refused_with_the_option_that_settles_it() {
+    let none = Choices::default();
+    assert_refused(plan(&goal("198.51.100.1"), &none, &bare(3)), "--interface");
+    assert_refused(plan(&goal("192.0.2.255"), &none, &bare(3)), "first or last address");
+    let routed = Choices { interface: Some("eth0".into()), ..none.clone() };
+    let text = plan(&goal("198.51.100.1"), &routed, &bare(3)).unwrap().members.remove(0).file;
+    assert!(text.contains("198.51.100.1/32"), "{text}");
+
+    let mut hosts = bare(3);
+    hosts[1].facts.addresses[0].prefix = 25;
+    assert_refused(usual(&hosts), "the prefixes 24, 25");
+
+    let mut hosts = pair_and_witness();
+    hosts[2].facts.addresses = vec![address("a", "10.0.0.3/24"), address("b", "10.0.1.3/24")];
+    assert_refused(usual(&hosts), "10.0.0.3, 10.0.1.3; choose the members' network");
+    hosts[2].facts.ssh_address = Some([10, 0, 1, 3].into());
+    assert_eq!(usual(&hosts).unwrap().members[2].listed.address, "10.0.1.3:7400");
+    hosts[0].facts.addresses.push(address("eth1", "192.0.2.9/24"));
+    assert_refused(usual(&hosts), "could be on eth0, eth1");
+}
+
+#[test]
+fn keepaliveds_vip_is_no_members_address_and_stays_out_of_the_file() {
+    let config = usual(&bare(3)).unwrap().config;
+    let mut hosts = bare(3);
+    hosts[0].facts.addresses.insert(0, address("eth0", "192.0.2.100/32"));
+    let plan = plan(&Goal::Keepalived(Box::new(config)), &Choices::default(), &hosts).unwrap();
+    assert_eq!(plan.members[0].listed.address, "192.0.2.1:7400");
+    assert!(File::parse("", &plan.members[0].file).unwrap().config.instances.is_empty());
+}

@@ -1,0 +1,88 @@
+//! What `setup` tries on the network before it changes a host: the members' ports, and the VIPs.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use anyhow::bail;
+use leasehold_model::Role;
+use leasehold_node_core::setup::{Goal, Host, Plan, Step};
+
+use super::agent::{Peer, Request};
+use super::remote::{Remote, on_all};
+
+/// Adds the steps that open firewalls, if `may_open_firewall`.
+pub(super) fn run(
+    remotes: &mut [Remote],
+    hosts: &[Host],
+    goal: &Goal,
+    plan: &mut Plan,
+    may_open_firewall: bool,
+) -> anyhow::Result<()> {
+    if plan.members.iter().all(|member| member.steps.is_empty()) {
+        return Ok(());
+    }
+    if !matches!(goal, Goal::Keepalived(_)) {
+        check_vips(remotes, hosts, plan)?;
+    }
+    for (nth, reason) in closed_ports(remotes, plan)? {
+        let (member, host) = (&mut plan.members[nth], &hosts[nth]);
+        let open = format!("open TCP and UDP port {} on {}", member.port(), host.destination);
+        match host.facts.firewall {
+            Some(firewall) if may_open_firewall => {
+                member.steps.push(Step::OpenFirewall(firewall));
+                member.steps.sort();
+            }
+            Some(firewall) => {
+                bail!("{reason}; {open}, or add --open-firewall to do that in {}", firewall.name())
+            }
+            None if may_open_firewall => {
+                bail!("{reason}; {open}, which has neither firewalld nor ufw")
+            }
+            None => bail!("{reason}; {open}"),
+        }
+    }
+    Ok(())
+}
+
+fn check_vips(remotes: &mut [Remote], hosts: &[Host], plan: &Plan) -> anyhow::Result<()> {
+    let answers = on_all(remotes, |nth, remote| -> anyhow::Result<Vec<(IpAddr, Vec<String>)>> {
+        let member = &plan.members[nth].listed;
+        if member.role == Role::Witness {
+            return Ok(Vec::new());
+        }
+        let (director, config) = (member.name.clone(), plan.config.clone().into());
+        remote.call(&Request::ProbeVips { director, config })
+    })?;
+    Ok(plan.check_vips_are_free(hosts, &answers.concat())?)
+}
+
+/// The members that some other member cannot reach, by position, each with the finding.
+pub(super) fn closed_ports(
+    remotes: &mut [Remote],
+    plan: &Plan,
+) -> anyhow::Result<BTreeMap<usize, String>> {
+    let peers = Vec::from_iter(plan.members.iter().map(|member| Peer {
+        address: member.listed.address.clone(),
+        is_daemon: member.unit.is_active,
+    }));
+    on_all(remotes, |nth, remote| match &peers[nth] {
+        Peer { is_daemon: true, .. } => Ok(()),
+        Peer { address, .. } => remote.call(&Request::Listen(address.clone())),
+    })?;
+    let failures = on_all(remotes, |_, remote| -> anyhow::Result<Vec<Option<String>>> {
+        remote.call(&Request::Reach(peers.clone()))
+    })?;
+    on_all(remotes, |_, remote| remote.call::<()>(&Request::StopListening))?;
+    let mut closed = BTreeMap::new();
+    for (from, failures) in remotes.iter().zip(failures) {
+        for (to, failure) in failures.into_iter().enumerate() {
+            let (from, host, address) =
+                (&from.destination, &remotes[to].destination, &peers[to].address);
+            if let Some(failure) = failure {
+                let reason = format!("{from} cannot reach {host} at {address} by {failure}");
+                closed.entry(to).or_insert(reason);
+            }
+        }
+    }
+    Ok(closed)
+}

@@ -1,0 +1,179 @@
+//! `leasehold setup`, over real ssh. A script stands in for systemd; `.ci/system/installed` has the real one.
+
+mod defaults;
+mod interruptions;
+mod refusals;
+
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::{Duration, Instant};
+
+use leasehold_lab::cluster::SOON;
+use leasehold_lab::{Result, Returns, find_binary, until};
+use leasehold_tests::bare_hosts::BareHosts;
+use leasehold_tests::{examples, root};
+
+const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
+
+const THREE: &str = "leasehold setup ds1 ds2 ds3 --vip 192.168.1.100 --yes";
+
+const SERVED: &str = "OK: 1 of 1 instances served; survives 1 more failure";
+
+/// Lists all that `setup` may leave, with checksums and the daemons' process ids.
+const TRACES: &str = "find /usr/bin/leasehold /usr/lib/systemd/system/leasehold* /etc/leasehold \
+    /usr/lib/sysctl.d/*leasehold* /etc/lab/leasehold* /run/leasehold*.pid -type f \
+    -exec cksum {} + 2>/dev/null | sort -k 3; ls -d /var/lib/leasehold* 2>/dev/null || true";
+
+fn start(names: &str) -> Result<BareHosts> {
+    BareHosts::start(names, &find_binary()?)
+}
+
+fn traces(site: &BareHosts, names: &str) -> String {
+    names.split(' ').map(|name| site.on(name, TRACES)).collect()
+}
+
+/// The first line of a page that runs `setup` with `option`.
+fn command_of(page: &str, option: &str) -> String {
+    let blocks = examples(page, "sh").concat();
+    let mut lines = blocks.lines().filter(|line| line.starts_with("leasehold setup"));
+    lines.find(|line| line.contains(option)).expect("the page's command").to_owned()
+}
+
+#[track_caller]
+fn run_within_a_minute(site: &BareHosts, command: &str) -> String {
+    let begun = Instant::now();
+    let output = site.run(command);
+    eprintln!("$ {command}\n{output}({:.1?})", begun.elapsed());
+    assert!(begun.elapsed() < Duration::from_secs(60), "{:?}", begun.elapsed());
+    output
+}
+
+fn wait_until_served_by(site: &BareHosts, name: &str) -> Result<()> {
+    site.lan.observe(&site.desk, &[VIP])?.wait_for(VIP, Some(site.mac(name)?), SOON).map(drop)
+}
+
+#[test]
+fn three_bare_hosts_serve_a_vip_and_a_second_run_changes_nothing() -> Result<()> {
+    let (site, all) = (start("ds1 ds2 ds3")?, "ds1 ds2 ds3");
+    let command = command_of("getting-started.md", "--vip");
+    let plan = site.run(&format!("{command} --dry-run"));
+    let file = examples("getting-started.md", "toml").remove(0);
+    assert!(file.lines().all(|line| plan.contains(line)), "{plan}");
+    assert!(site.attempt(&command).text.contains("add --yes"));
+    let declined = site.attempt(&format!("echo n | script -qec '{command}' /dev/null"));
+    assert!(!declined.succeeded && declined.text.contains("Set this up? [y/N]"), "{declined:?}");
+    assert_eq!(traces(&site, all), "");
+
+    let output = run_within_a_minute(&site, &format!("{command} --yes"));
+    assert!(output.contains(SERVED), "{output}");
+    wait_until_served_by(&site, "ds1")?;
+    assert_eq!(site.on("ds3", "cat /etc/leasehold/cluster.toml"), file);
+    let files = site.on("ds2", "stat -c '%a %n' /etc/leasehold/*; ls -d /var/lib/leasehold*");
+    assert_eq!(
+        files,
+        "600 /etc/leasehold/cluster.toml\n600 /etc/leasehold/secret\n/var/lib/leasehold\n"
+    );
+    assert_eq!(site.run("ls -A /run | grep -v -e output -e lock -e netns || true"), "");
+
+    // The change and the failover of the page.
+    site.on("ds3", "EDITOR=\"sed -i '\\$a director.ds2.priority = 200'\" leasehold edit");
+    wait_until_served_by(&site, "ds2")?;
+    let before = traces(&site, all);
+    assert!(site.run(&command).contains("nothing changed"));
+    assert_eq!(traces(&site, all), before);
+    let observer = site.lan.observe(&site.desk, &[VIP])?;
+    observer.wait_for(VIP, Some(site.mac("ds2")?), SOON)?;
+    site.on("ds2", "kill -KILL $(cat /run/leasehold.pid)");
+    observer.wait_for(VIP, Some(site.mac("ds1")?), SOON)?;
+    assert_eq!(observer.stop()?.duplicates(VIP, Returns::AtMost(0)), []);
+    Ok(())
+}
+
+#[test]
+fn a_pair_and_a_witness_get_a_package_by_sudo() -> Result<()> {
+    let site = start("ds1 ds2 web1")?;
+    site.run(&format!(
+        "mkdir -p deb/DEBIAN; install -D leasehold deb/usr/bin/leasehold
+         install -D -m 644 -t deb/usr/lib/systemd/system {}/*
+         printf 'Package: leasehold\\nVersion: 1\\nArchitecture: all\\nMaintainer: t\\nDescription: t\\n' >deb/DEBIAN/control
+         dpkg-deb -Znone --build deb leasehold.deb
+         sed -i '1i User admin' /var/lib/operator/.ssh/config",
+        root().join("node/systemd").display()
+    ));
+    let command = command_of("witness.md", "--witness");
+    let output = run_within_a_minute(&site, &format!("{command} --package leasehold.deb --yes"));
+    assert!(output.contains("install leasehold.deb") && output.contains(SERVED), "{output}");
+    wait_until_served_by(&site, "ds1")?;
+    let on_witness = |commands| site.on("root@web1", commands);
+    assert_eq!(on_witness("dpkg -S /usr/bin/leasehold"), "leasehold: /usr/bin/leasehold\n");
+    assert!(on_witness("cat /etc/leasehold/ds1/secret").starts_with("witness-"));
+    assert!(!on_witness("cat /etc/leasehold/ds1/cluster.toml").contains("instance"));
+    // Commands find the only witness.
+    assert!(on_witness("leasehold status").contains(SERVED));
+
+    let careful = "leasehold setup careful@ds1 ds2 --witness web1 --vip 192.168.1.100";
+    refusals::assert_refused(&site, careful, "careful@ds1: sudo wants a password");
+    let typed = site.run(&format!(
+        "asked() {{ until [ $(grep -c \"sudo's password\" /run/output) = $1 ]; do sleep 0.1; done; }}
+         {{ asked 1; echo wrong; asked 2; echo open sesame; }} | script -qec '{careful}' /dev/null"
+    ));
+    assert!(typed.contains("nothing changed") && !typed.contains("sesame"), "{typed}");
+    Ok(())
+}
+
+#[test]
+fn a_finished_file_is_set_up_from_a_host_that_cannot_log_in_to_itself() -> Result<()> {
+    let site = start("ds1 ds2 ds3")?;
+    let file = format!("# ours\n{}", examples("cluster-file.md", "toml")[0]);
+    fs::write(site.host("ds2").file("/run/cluster.toml"), &file).expect("a file");
+    site.give_ssh_settings(site.host("ds2"))?;
+    // The file's witness has the address of ds3, and no name that ssh knows.
+    let output = site.on(
+        "ds2",
+        &format!(
+            "sed -i -e '/Host web1/,+1d' -e '1i Host ds2\\n PubkeyAuthentication no\\nHost *' ~/.ssh/config
+             cp {} /usr/bin/leasehold; {} --yes",
+            find_binary()?.display(),
+            command_of("cluster-file.md", ".toml")
+        ),
+    );
+    assert!(output.contains("install the units") && output.contains(SERVED), "{output}");
+    assert_eq!(site.on("ds1", "cat /etc/leasehold/cluster.toml"), file);
+    wait_until_served_by(&site, "ds1")
+}
+
+#[test]
+fn from_keepalived_ends_in_the_rehearsal_and_runs_no_script() -> Result<()> {
+    let site = start("ds1 ds2 web1")?;
+    for (name, priority) in [("ds1", 100), ("ds2", 150)] {
+        let commands = format!(
+            "mkdir -p /etc/keepalived/conf.d; cd /etc/keepalived
+             echo 'include /etc/keepalived/conf.d/*.conf' >keepalived.conf
+             echo 'vrrp_script alive {{\n script /bin/true\n user root\n}}
+             vrrp_instance web {{\n interface eth0\n virtual_router_id 51\n priority {priority}
+             virtual_ipaddress {{\n {VIP}/24\n }}\n track_script {{\n alive\n }}\n}}' >conf.d/web.conf
+             systemctl enable --now keepalived"
+        );
+        site.on(name, &commands);
+    }
+    let has_vip = |name| site.on(name, "ip address").contains(&format!("{VIP}/"));
+    until("keepalived's election", SOON, || (has_vip("ds2") && !has_vip("ds1")).then_some(()))?;
+    let taken = "leasehold setup ds1 ds2 --witness web1 --vip 192.168.1.100 --yes";
+    refusals::assert_refused(&site, taken, "192.168.1.100 is in use: ds2 has it");
+
+    let observer = site.lan.observe(&site.desk, &[VIP])?;
+    let command = format!("{} --yes", command_of("migrating.md", "--from-keepalived"));
+    let output = run_within_a_minute(&site, &command);
+    for words in ["keepalived has it on ds2", "Scripts that have not run", "allow-scripts"] {
+        assert!(output.contains(words), "{output}");
+    }
+    let history = site.on("ds1", "leasehold history");
+    assert!(site.run(&command).contains("Scripts that have not run"));
+    assert_eq!(site.on("ds1", "leasehold history"), history);
+    let macs = Vec::from_iter(observer.stop()?.reply_runs(VIP).iter().map(|run| run.mac));
+    assert_eq!(macs, [site.mac("ds2")?]);
+
+    site.on("ds1", "leasehold migrate allow-scripts; leasehold migrate switch");
+    assert!(site.run(&command).contains(SERVED));
+    wait_until_served_by(&site, "ds2")
+}

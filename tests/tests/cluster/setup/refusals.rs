@@ -1,0 +1,93 @@
+//! Hosts that `setup` must refuse: with one line, and before it has changed any.
+
+use leasehold_lab::Result;
+use leasehold_tests::bare_hosts::BareHosts;
+use leasehold_tests::recipes::firewall::{Firewall, Kind};
+
+use super::{SERVED, THREE, start, traces};
+
+#[track_caller]
+pub(super) fn assert_refused(site: &BareHosts, command: &str, words: &str) {
+    let outcome = site.attempt(command);
+    let lines = Vec::from_iter(outcome.text.lines().filter(|line| !line.starts_with("checking ")));
+    eprintln!("{}", lines.join("\n"));
+    assert!(!outcome.succeeded, "{outcome:?}");
+    assert!(
+        matches!(lines[..], [line] if line.contains(words) && line.contains("; ")),
+        "{outcome:?}"
+    );
+}
+
+#[test]
+fn a_host_that_cannot_take_part_is_named_and_nothing_is_changed() -> Result<()> {
+    let site = start("ds1 ds2 ds3")?;
+    assert_refused(
+        &site,
+        &THREE.replace("ds3", "web1"),
+        "web1: ssh: connect to host 192.168.1.184",
+    );
+    site.run("mv /var/lib/operator/.ssh/known_hosts .");
+    assert_refused(&site, &format!("setsid -w {THREE}"), "ds1: Host key verification failed");
+    site.run("mv known_hosts /var/lib/operator/.ssh");
+    assert_refused(&site, &THREE.replace("ds3", "192.168.1.181"), "named twice");
+
+    for protocol in ["tcp", "udp"] {
+        let rule = format!("type filter hook input priority 0; {protocol} dport 7400 drop;");
+        site.on("ds3", &format!("nft 'table inet own {{ chain input {{ {rule} }}; }}'"));
+        let words =
+            format!("ds1 cannot reach ds3 at 192.168.1.183:7400 by {}", protocol.to_uppercase());
+        assert_refused(&site, THREE, &words);
+        site.on("ds3", "nft delete table inet own");
+    }
+    let listener = site.host("ds2").enter(|| std::net::TcpListener::bind("0.0.0.0:7400"))?;
+    assert_refused(&site, THREE, "ds2: another program listens on 192.168.1.182:7400");
+    drop(listener);
+
+    let desk = site.lan.port(&site.desk)?.mac;
+    assert_refused(&site, &THREE.replace(".100", ".50"), &format!("in use: {desk} answers"));
+    site.run("echo no >leasehold.deb");
+    assert_refused(
+        &site,
+        &format!("{THREE} --package leasehold.deb"),
+        "has no Leasehold that runs",
+    );
+    assert_eq!(traces(&site, "ds1 ds2 ds3"), "");
+
+    site.run("leasehold setup ds3 --vip 192.168.1.101 --yes");
+    let before = traces(&site, "ds1 ds2 ds3");
+    assert_refused(&site, THREE, "ds3 is a member of another cluster, which has ds3");
+    assert_eq!(traces(&site, "ds1 ds2 ds3"), before);
+    Ok(())
+}
+
+#[test]
+fn a_firewall_is_opened_only_when_told() -> Result<()> {
+    let site = start("ds1 ds2 ds3")?;
+    let mut firewalls = Vec::new();
+    for (name, kind, program) in
+        [("ds2", Kind::Firewalld, "firewall-cmd"), ("ds3", Kind::Ufw, "ufw")]
+    {
+        let firewall = Firewall::start(kind, site.host(name))?;
+        if kind == Kind::Ufw {
+            firewall.run("ufw allow 22")?;
+        }
+        let bus = firewall.run("pgrep -x dbus-daemon --ns $$ --nslist net")?;
+        let wrapper = format!("#!/bin/sh\nexec chroot /proc/{}/root {program} \"$@\"", bus.trim());
+        site.on(name, &format!("echo '{wrapper}' | install /dev/stdin /usr/sbin/{program}"));
+        firewalls.push(firewall);
+    }
+    // The firewalls admit the usual port.
+    let command = format!("{THREE} --port 7401");
+    assert_refused(
+        &site,
+        &command,
+        "port 7401 on ds2, or add --open-firewall to do that in firewalld",
+    );
+    let output = site.run(&format!("{command} --open-firewall"));
+    assert!(
+        output.contains("opening the port in ufw on ds3") && output.contains(SERVED),
+        "{output}"
+    );
+    assert!(firewalls[0].run("firewall-cmd --permanent --list-ports")?.contains("7401/udp"));
+    Ok(())
+}
