@@ -130,6 +130,12 @@ impl ForeignUse {
         )
     }
 
+    /// Whether the router has stopped answering, and only its backup is waited for.
+    #[must_use]
+    pub fn awaits_backup(&self) -> bool {
+        matches!(self.finding, Finding::SilentSince(_))
+    }
+
     #[must_use]
     pub fn is_free(&self) -> bool {
         self.finding == Finding::Free

@@ -31,21 +31,22 @@ fn found_beside(director: &Director<'_>, name: &str, instance: &Instance) -> Opt
     }
 }
 
-/// Whether a director on the instance's links has found the VIPs unused. A director beside keepalived
-/// sees it exit, and need not wait for the others, which allow for the election of a backup.
+/// Whether the directors on the instance's links have found the VIPs unused. An answer to any of them
+/// counts. A director beside keepalived sees it exit, and need not wait for the others, which allow for
+/// the election of a backup.
 fn has_let_go(directors: &[Director<'_>], name: &str, instance: &Instance) -> bool {
-    let findings = || {
-        directors.iter().filter_map(|director| {
-            let report = director.report?;
-            Some((director.name, report, report.foreigners.get(name)?))
-        })
-    };
-    let is_in_use = findings().any(|(.., router)| router.in_use);
-    findings().any(|(director, report, router)| {
-        let mut links = instance.vips().map(|vip| instance.interface_of(vip, director));
-        !router.in_use
-            && !router.listens
-            && links.all(|link| report.interfaces_up.contains(link))
-            && (!is_in_use || report.yields_to_keepalived(instance))
-    })
+    let findings = Vec::from_iter(directors.iter().filter_map(|director| {
+        let report = director.report?;
+        let mut links = instance.vips().map(|vip| instance.interface_of(vip, director.name));
+        let is_on_links = links.all(|link| report.interfaces_up.contains(link));
+        Some((
+            report.yields_to_keepalived(instance),
+            report.foreigners.get(name).filter(|_| is_on_links)?,
+        ))
+    }));
+    let have_all_waited = findings.iter().all(|(_, router)| !router.listens);
+    findings.iter().all(|(_, router)| !router.in_use)
+        && findings
+            .iter()
+            .any(|(is_beside, router)| have_all_waited || (*is_beside && !router.listens))
 }

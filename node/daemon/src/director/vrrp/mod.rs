@@ -271,6 +271,8 @@ impl VrrpThread {
             };
             router.is_beside_keepalived = followed.report.yields_to_keepalived(instance);
             router.is_left = router.is_beside_keepalived || state.is_left_to_keepalived(instance);
+            let mut links = instance.vips().map(|vip| instance.interface_of(vip, director.0));
+            router.has_links_up = links.all(|link| up.contains(link));
             all.push(router);
         }
         // Instances that left the configuration stop being master.

@@ -37,6 +37,8 @@ pub(super) struct Instance {
     /// This director [leaves it](leasehold_model::MemberReport::yields_to_keepalived) to a keepalived
     /// on its own host. Other directors can't see whether a backup remains, so they wait for it.
     pub(super) is_beside_keepalived: bool,
+    /// Silence on a link that is down shows nothing, and must not outlast the link's return.
+    pub(super) has_links_up: bool,
 }
 
 #[derive(Default)]
@@ -169,12 +171,15 @@ impl Routers {
                 claimed,
                 is_left,
                 is_beside_keepalived,
+                has_links_up,
                 ..
             } = &mut self.all[*index];
             let is_heard = router.foreign_master(now).is_some();
             foreign_use.handle_master(is_heard && *is_beside_keepalived, now);
             let is_known = *claimed == Some(ForeignBinding::OnLink) || (is_heard && !*is_left);
-            match standing.filter(|_| router.would_yield() || *is_left) {
+            match standing
+                .filter(|_| router.would_yield() || (*is_left && (*has_links_up || is_known)))
+            {
                 Some(lease) => foreign_use.handle_state(lease, is_known, now),
                 None => *foreign_use = ForeignUse::default(),
             }
@@ -247,12 +252,15 @@ impl Instance {
             foreign_use: ForeignUse::default(),
             is_left: false,
             is_beside_keepalived: false,
+            has_links_up: false,
         }
     }
 
     /// What the leader is told. An instance that yields is reported even without a foreign master.
     pub(super) fn foreign_router(&self, now: BootNanos) -> Option<ForeignRouter> {
-        let Self { router, foreign_use, is_left, .. } = self;
+        let Self { router, foreign_use, is_left, is_beside_keepalived, .. } = self;
+        // The leader lets a director beside keepalived cut this wait short, but never an answer.
+        let only_listens = *is_left && !is_beside_keepalived && foreign_use.awaits_backup();
         let master = router.foreign_master(now).map(|foreign| (foreign.source, foreign.priority));
         let listens = match is_left {
             true => !foreign_use.is_free(),
@@ -261,7 +269,7 @@ impl Instance {
         (master.is_some() || router.would_yield() || *is_left).then(|| ForeignRouter {
             master,
             listens,
-            in_use: foreign_use.is_in_use(),
+            in_use: foreign_use.is_in_use() && !only_listens,
         })
     }
 

@@ -79,10 +79,12 @@ fn without_the_director_that_found_keepalived_the_others_must_find_the_vip_unuse
 }
 
 #[test]
-fn a_director_beside_keepalived_decides_alone_unless_its_link_is_down() {
-    for (is_up, server) in [(true, Some(DS2)), (false, None)] {
+fn a_director_beside_keepalived_decides_unless_its_link_is_down_or_another_gets_answers() {
+    for (is_up, is_answered, server) in
+        [(true, false, Some(DS2)), (false, false, None), (true, true, None)]
+    {
         let mut site = LeaderWithDirectors::left_to_keepalived(LEFT_VIPS);
-        site.probe(DS3, true, true);
+        site.probe(DS3, true, is_answered);
         site.find_keepalived(false, false);
         site.director(DS2).report.interfaces_up.retain(|_| is_up);
         site.run(3);
