@@ -186,8 +186,11 @@ pub(crate) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
             let request = HistoryRequest { local: false, limit: 2 };
             let history = target.ask(async |mut client| client.history(request).await)?;
             let (current, previous) = current_and_previous(&history.revisions)?;
-            if args.if_revision.is_none() {
-                refuse_second_rollback(&history.revisions[0], previous)?;
+            if args.if_revision.is_none() && !dry_run && is_rollback(&history.revisions[0]) {
+                keep_serving::ask_yes(&format!(
+                    "Revision {current} is itself a rollback, so this would bring revision {previous} \
+                     back; `leasehold history` lists the earlier ones.\nGo on?"
+                ))?;
             }
             if !dry_run && !args.json {
                 out::note(&format!("rolling back from revision {current} to revision {previous}"));
@@ -246,16 +249,12 @@ pub(crate) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
 }
 
 /// The revision before a rollback is the bad one. Only its message marks a revision as a rollback.
-fn refuse_second_rollback(current: &control::Revision, previous: u64) -> anyhow::Result<()> {
-    let first_word = current.message.split([' ', ':']).next().unwrap_or_default();
-    if first_word.eq_ignore_ascii_case("rollback") {
-        bail!(
-            "revision {} is itself a rollback, and undoing it would bring revision {previous} back; \
-             choose a revision from `leasehold history`, and run `leasehold rollback REVISION`",
-            current.number
-        );
-    }
-    Ok(())
+fn is_rollback(revision: &control::Revision) -> bool {
+    revision
+        .message
+        .split([' ', ':'])
+        .next()
+        .is_some_and(|word| word.eq_ignore_ascii_case("rollback"))
 }
 
 /// The numbers of the first two revisions of `history`, which is ordered newest first.
@@ -397,10 +396,9 @@ mod tests {
         for message in
             ["rollback to revision 5", "rollback: revision 9 was not confirmed within 1m"]
         {
-            let error = refuse_second_rollback(&revision(17, message), 9).unwrap_err();
-            assert!(error.to_string().contains("would bring revision 9 back"), "{error}");
+            assert!(is_rollback(&revision(17, message)));
         }
-        assert!(refuse_second_rollback(&revision(17, "reload on ds1"), 9).is_ok());
+        assert!(!is_rollback(&revision(17, "reload on ds1")));
     }
 
     #[test]

@@ -52,7 +52,11 @@ fn set_override(
         };
         let is_outage = code_of(&error) == Some(Code::FailedPrecondition)
             && error.to_string().contains("would go down");
-        let is_too_old = code_of(&error) == Some(Code::Unimplemented);
+        // An earlier version lets only administrators make a call that it does not know. The plain
+        // call needs the same rights, and so repeats any real refusal.
+        let is_too_old = code_of(&error) == Some(Code::Unimplemented)
+            || (code_of(&error) == Some(Code::PermissionDenied)
+                && error.to_string().contains("needs administer"));
         match (is_outage, is_too_old, keep_serving) {
             (true, _, true) => bail!(refusal_of_command(&[error.to_string()])),
             (true, _, false) => ask_about(&[error.to_string()])?,

@@ -49,7 +49,7 @@ fn edits_and_rollbacks_keep_a_vip_served() -> Result<()> {
     let bad = revision(&cluster)?;
     expect(&cluster, "rollback", Some("y"), &["is now active", "exit 0"])?;
     cluster.wait_for_holder(INSTANCE)?;
-    expect(&cluster, "rollback", Some("y"), &["is itself a rollback", "exit 1"])?;
+    expect(&cluster, "rollback", Some("n"), &["is itself a rollback", "exit 1"])?;
     script(&format!("rollback {bad} --keep-serving"), &refused)?;
     script(&format!("rollback {good} --keep-serving"), &["is now active", "exit 0"])?;
     script("instance rm VI_1 --allow-empty --keep-serving", &["does not prevent", "exit 0"])
@@ -68,7 +68,7 @@ fn unconfirmed_edits_and_rollbacks_are_taken_back() -> Result<()> {
         cluster.eventually_prints(0, &["history", "--limit", "1"], "was not confirmed")?;
         script("instance list", &["priority=120"])?;
     }
-    expect(&cluster, "rollback", Some("y"), &["is itself a rollback", "exit 1"])
+    expect(&cluster, "rollback", Some("n"), &["is itself a rollback", "exit 1"])
 }
 
 #[test]

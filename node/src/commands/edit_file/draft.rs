@@ -60,6 +60,13 @@ impl Draft {
         write(&self.folder, BASE, &serde_json::to_string(base)?)
     }
 
+    /// What an editor that died has saved beside the draft.
+    pub(super) fn other_files(&self) -> Vec<PathBuf> {
+        let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
+        let others = entries.filter(|entry| entry.file_name() != TEXT && entry.file_name() != BASE);
+        others.map(|entry| entry.path()).collect()
+    }
+
     /// Removes the draft, but not what an editor that died has saved beside it.
     pub(super) fn forget(self) {
         for name in [TEXT, BASE] {

@@ -12,6 +12,7 @@ use std::env;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail, ensure};
+use leasehold_daemon::api::grpc::refusal_with;
 use leasehold_daemon::member::cluster_file::read_text;
 use leasehold_daemon::support::out;
 use leasehold_node_config::redact::{HIDDEN, Redactor};
@@ -52,8 +53,15 @@ pub(crate) fn edit(target: &Target, args: &EditFile) -> anyhow::Result<()> {
     );
     let editor = Editor::find()?;
     let session = Session { target, args: &args.reload, name, draft: Draft::lock(folder)? };
+    let rescued = session.draft.other_files();
+    for path in &rescued {
+        out::note(&format!(
+            "an editor has left {}; `leasehold edit --discard` deletes it",
+            path.display()
+        ));
+    }
     let result = session.run(&editor);
-    session.end(result)
+    session.end(result, !rescued.is_empty())
 }
 
 /// With `--connect`, drafts are in the user's own directory for state.
@@ -115,11 +123,12 @@ impl Session<'_> {
     }
 
     /// Keeps the draft if it has anything that is neither applied nor in the cluster file.
-    fn end(self, result: anyhow::Result<()>) -> anyhow::Result<()> {
-        if result.is_ok() && !self.args.dry_run {
+    fn end(self, result: anyhow::Result<()>, has_rescued_files: bool) -> anyhow::Result<()> {
+        let is_applied = result.is_ok() && !self.args.dry_run;
+        if is_applied && !has_rescued_files {
             return self.draft.remove();
         }
-        if !self.draft.path().exists() || self.is_untouched() {
+        if is_applied || !self.draft.path().exists() || self.is_untouched() {
             self.draft.forget();
         } else {
             out::note(&format!(
@@ -254,10 +263,16 @@ impl Session<'_> {
             ..ApplyRequest::default()
         };
         let send = |request| config::submit(self.target, &edited.config, request);
-        let tried = send(ApplyRequest { dry_run: true, keep_serving: true, ..request.clone() })?;
+        let tried = send(keep_serving::as_preflight(&request))?;
         let result = tried.preflight.as_ref().context(
             "the leader runs an earlier version, which can't try a change; finish the upgrade first",
         )?;
+        // A plain `apply` would send the host's file, which may lack other people's changes.
+        let remedy = format!(
+            "correct the edit, or force it with `leasehold apply --if-revision {revision} {}`",
+            self.draft.path().display()
+        );
+        ensure!(result.outages.is_empty(), refusal_with(&result.outages, &remedy));
         if self.args.dry_run {
             return Ok(tried);
         }
@@ -323,8 +338,6 @@ fn write_file(path: &Path, old: &str, new: &str, needs_backup: bool) -> anyhow::
             cluster_file::back_up(path).with_context(|| format!("{name} has no backup"))?;
         out::note(&format!("the earlier text of {name} is in {}", backup.display()));
     }
-    let secrets =
-        |text| Redactor::default().document(text).unwrap_or_default().matches(HIDDEN).count();
-    cluster_file::replace(path, new, secrets(new) > secrets(old))
-        .with_context(|| format!("{name} was not written"))
+    let has_secrets = Redactor::default().document(new).unwrap_or_default().contains(HIDDEN);
+    cluster_file::replace(path, new, has_secrets).with_context(|| format!("{name} was not written"))
 }

@@ -4,6 +4,7 @@
 //! with what was changed meanwhile. Where the two conflict, the result has ours.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 
 use leasehold_model::Config;
 use toml_edit::{DocumentMut, InlineTable, Item, Table, TableLike, TomlError};
@@ -165,14 +166,18 @@ impl Merger {
         let [base, ours, theirs] = sides.map(Collection::of);
         let all @ [base, ours, theirs] = [&base?, &ours?, &theirs?];
         let is_removed_by_both = |name: &String| !ours.has(name) && !theirs.has(name);
-        let adds_alone = |one: &Collection, other: &Collection| {
-            one.names.iter().any(|name| !base.has(name) && !other.has(name))
+        let [our_additions, their_additions] =
+            [(ours, theirs), (theirs, ours)].map(|(side, other)| {
+                Vec::from_iter(side.names.iter().filter(|name| !base.has(name) && !other.has(name)))
+            });
+        // Each side has replaced the same element, or one has given another port or prefix to an
+        // address that the other has removed.
+        let is_replaced = |removed: &String| {
+            let mut additions = our_additions.iter().chain(&their_additions);
+            (!our_additions.is_empty() && !their_additions.is_empty())
+                || additions.any(|added| ip_of(added).is_some() && ip_of(added) == ip_of(removed))
         };
-        // Each side has replaced the same element with another.
-        if base.names.iter().any(is_removed_by_both)
-            && adds_alone(ours, theirs)
-            && adds_alone(theirs, ours)
-        {
+        if base.names.iter().filter(|name| is_removed_by_both(name)).any(is_replaced) {
             return None;
         }
         let names = match (ours.has_order_of(base), theirs.has_order_of(base)) {
@@ -235,6 +240,11 @@ impl Collection {
             .flat_map(|name| before.remove(name).unwrap_or_default().into_iter().chain([name]));
         own.chain(further).map(String::as_str).collect()
     }
+}
+
+fn ip_of(name: &str) -> Option<IpAddr> {
+    let address = name.split('/').next()?;
+    address.parse().or_else(|_| address.parse().map(|socket: SocketAddr| socket.ip())).ok()
 }
 
 /// What identifies an element. A route or a rule has no name but its whole content.
