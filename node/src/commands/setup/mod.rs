@@ -34,6 +34,8 @@ use remote::{Remote, on_all};
 
 const RUN_AGAIN: &str = "run the same command again to finish";
 
+type WantedHost = (NamedHost, Role);
+
 pub(crate) fn setup(args: &Setup) -> anyhow::Result<()> {
     let packages = args.package.iter().map(|path| Package::new(path));
     let packages: Vec<Package> = packages.collect::<anyhow::Result<_>>()?;
@@ -79,7 +81,7 @@ pub(crate) fn setup(args: &Setup) -> anyhow::Result<()> {
 }
 
 /// The text of the finished cluster file, if one is given, and the hosts with their roles.
-fn read_arguments(args: &Setup) -> anyhow::Result<(Option<String>, Vec<(NamedHost, Role)>)> {
+fn read_arguments(args: &Setup) -> anyhow::Result<(Option<String>, Vec<WantedHost>)> {
     let (files, directors): (Vec<_>, Vec<_>) =
         args.hosts.iter().cloned().partition(|host| host.destination.ends_with(".toml"));
     let witnesses = args.witness.iter().map(|host| (host.clone(), Role::Witness));
@@ -123,7 +125,7 @@ fn choices(args: &Setup) -> Choices {
 
 fn survey(
     remotes: &mut [Remote],
-    wanted: &[(NamedHost, Role)],
+    wanted: &[WantedHost],
     file: Option<&str>,
     listens_for_adverts: bool,
 ) -> anyhow::Result<Vec<Host>> {

@@ -284,9 +284,7 @@ impl State {
         if self.unconfirmed.is_some() {
             return SAFE_CHANGES;
         }
-        let knows_forks =
-            self.lineage.is_some() || self.predecessor.is_some() || self.yielded_to.is_some();
-        if knows_forks
+        if self.knows_forks()
             || self.pause.is_some()
             || !self.common_results.is_empty()
             || self.auto_quorum
@@ -311,5 +309,9 @@ impl State {
             return if documents.into_iter().any(has_shared) { SHARED } else { CHANGES };
         }
         documents.into_iter().map(format_of).fold(FIRST, u8::max)
+    }
+
+    fn knows_forks(&self) -> bool {
+        self.lineage.is_some() || self.predecessor.is_some() || self.yielded_to.is_some()
     }
 }
