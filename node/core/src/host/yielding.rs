@@ -52,6 +52,8 @@ pub enum Probed {
     Silent,
     /// Silent, but the instance is left to a keepalived that runs on this host.
     SilentBesideKeepalived,
+    /// Silent, but the log says that keepalived serves on other hosts, which may be electing a master.
+    SilentApartFromKeepalived,
 }
 
 /// What one director knows about the use of one instance's VIPs.
@@ -105,7 +107,9 @@ impl ForeignUse {
         let election = advert_interval * FOREIGN_ELECTION_INTERVALS;
         self.finding = match (probed, self.finding) {
             (Probed::Answered, _) => Finding::Answered,
-            (_, Finding::Answered) => Finding::SilentSince(begun),
+            (_, Finding::Answered) | (Probed::SilentApartFromKeepalived, Finding::Unprobed) => {
+                Finding::SilentSince(begun)
+            }
             (Probed::SilentBesideKeepalived, Finding::Unprobed | Finding::Gone) => {
                 Finding::Electing { since: begun, had_master: self.is_in_use() }
             }
@@ -115,7 +119,10 @@ impl ForeignUse {
             {
                 self.finding
             }
-            (Probed::Silent | Probed::SilentBesideKeepalived, _) => Finding::Free,
+            (
+                Probed::Silent | Probed::SilentBesideKeepalived | Probed::SilentApartFromKeepalived,
+                _,
+            ) => Finding::Free,
         };
     }
 
@@ -179,6 +186,16 @@ mod tests {
         vips.handle_state(LeaseState::Another, false, at(6));
         vips.handle_probe(Probed::Answered, INTERVAL, at(6));
         assert_eq!((vips.is_in_use(), vips.poll_timeout()), (false, None));
+    }
+
+    #[test]
+    fn a_director_that_starts_during_keepaliveds_election_waits_for_its_end() {
+        let mut vips = ForeignUse::default();
+        vips.handle_state(LeaseState::Nobody, false, at(0));
+        for second in 0..=4 {
+            vips.handle_probe(Probed::SilentApartFromKeepalived, INTERVAL, at(second));
+            assert_eq!((vips.awaits_backup(), vips.is_free()), (second < 4, second == 4));
+        }
     }
 
     #[test]

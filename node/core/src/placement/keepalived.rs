@@ -26,7 +26,8 @@ fn found_beside(director: &Director<'_>, name: &str, instance: &Instance) -> Opt
     let report = director.report.filter(|own| own.yields_to_keepalived(instance))?;
     match report.foreigners.get(name) {
         Some(router) if router.in_use => Some(Foreign::Keepalived),
-        Some(router) => router.listens.then_some(Foreign::PossiblyKeepalived),
+        Some(router) => (router.listens && is_on_links(director, instance))
+            .then_some(Foreign::PossiblyKeepalived),
         None => (!instance.excludes(director.name)).then_some(Foreign::PossiblyKeepalived),
     }
 }
@@ -37,11 +38,10 @@ fn found_beside(director: &Director<'_>, name: &str, instance: &Instance) -> Opt
 fn has_let_go(directors: &[Director<'_>], name: &str, instance: &Instance) -> bool {
     let findings = Vec::from_iter(directors.iter().filter_map(|director| {
         let report = director.report?;
-        let mut links = instance.vips().map(|vip| instance.interface_of(vip, director.name));
-        let is_on_links = links.all(|link| report.interfaces_up.contains(link));
+
         Some((
             report.yields_to_keepalived(instance),
-            report.foreigners.get(name).filter(|_| is_on_links)?,
+            report.foreigners.get(name).filter(|_| is_on_links(director, instance))?,
         ))
     }));
     let have_all_waited = findings.iter().all(|(_, router)| !router.listens);
@@ -49,4 +49,9 @@ fn has_let_go(directors: &[Director<'_>], name: &str, instance: &Instance) -> bo
         && findings
             .iter()
             .any(|(is_beside, router)| have_all_waited || (*is_beside && !router.listens))
+}
+
+fn is_on_links(director: &Director<'_>, instance: &Instance) -> bool {
+    let mut links = instance.vips().map(|vip| instance.interface_of(vip, director.name));
+    director.report.is_some_and(|report| links.all(|link| report.interfaces_up.contains(link)))
 }

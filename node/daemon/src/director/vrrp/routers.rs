@@ -202,11 +202,15 @@ impl Routers {
 
     pub(super) fn handle_probes(&mut self, round: &Round) {
         for index in self.probes.keys() {
-            let Instance { name, router, foreign_use, is_left, .. } = &mut self.all[*index];
+            let Instance { name, router, foreign_use, is_left, is_beside_keepalived, .. } =
+                &mut self.all[*index];
             let interval = Duration::from_millis(router.settings().expected.interval_ms.into());
             let probed = match (round.answered.contains(name), *is_left && round.keepalived_runs) {
                 (true, _) => Probed::Answered,
                 (false, true) => Probed::SilentBesideKeepalived,
+                (false, false) if *is_left && !*is_beside_keepalived => {
+                    Probed::SilentApartFromKeepalived
+                }
                 (false, false) => Probed::Silent,
             };
             foreign_use.handle_probe(probed, interval, round.begun);
