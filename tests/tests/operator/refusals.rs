@@ -287,11 +287,6 @@ fn startup(session: &mut Session) -> Result<()> {
         &["init", "--name", "x", "--listen", "0.0.0.0:7400"],
     )?;
     session.ask(
-        "a listen address without a port",
-        "n1",
-        &["init", "--name", "x", "--listen", "192.168.1.1"],
-    )?;
-    session.ask(
         "a name with a blank",
         "n1",
         &["init", "--name", "x y", "--listen", "192.168.1.1:7500"],

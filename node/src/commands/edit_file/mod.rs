@@ -272,7 +272,11 @@ impl Session<'_> {
             "correct the edit, or force it with `leasehold apply --if-revision {revision} {}`",
             self.draft.path().display()
         );
-        ensure!(result.outages.is_empty(), refusal_with(&result.outages, &remedy));
+        let refuse_outages = |outages: &[String]| {
+            ensure!(outages.is_empty(), refusal_with(outages, &remedy));
+            Ok(())
+        };
+        refuse_outages(&result.outages)?;
         if self.args.dry_run {
             return Ok(tried);
         }
@@ -288,9 +292,11 @@ impl Session<'_> {
         }
         if asks {
             keep_serving::ask_yes("Apply it?").map_err(Final)?;
+            // The question may have been open for long.
+            let again = send(keep_serving::as_preflight(&request))?;
+            refuse_outages(&again.preflight.unwrap_or_default().outages)?;
         }
-        // The try is repeated after a question, since that may have been open for long.
-        let mut answer = send(ApplyRequest { keep_serving: asks, ..request })?;
+        let mut answer = send(request)?;
         if self.args.output.json {
             let further = result.warnings.iter().filter(|line| !answer.warnings.contains(line));
             answer.warnings.extend(Vec::from_iter(further.cloned()));

@@ -59,7 +59,8 @@ fn with_ipvs(name: &str) -> Result<()> {
 #[test]
 fn the_commands_of_the_manual() -> Result<()> {
     let blocks = examples("migrating.md", "sh");
-    let [move_in @ .., stop, start] = &blocks[..] else { panic!("{blocks:?}") };
+    // `cluster/setup` runs the first block.
+    let [_setup, move_in @ .., stop, start] = &blocks[..] else { panic!("{blocks:?}") };
     let close = stop.strip_prefix("systemctl disable --now leasehold\n").expect("the stop");
     let mut site = KeepalivedHosts::start(Setup::read("init_fail"))?;
     site.shell(0, "cp /etc/keepalived/keepalived.conf ds1.conf")?;
