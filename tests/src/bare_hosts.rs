@@ -63,6 +63,8 @@ impl BareHosts {
     pub fn give_ssh_settings(&self, host: &Host) -> Result<()> {
         let host_key = fs::read_to_string(self.folder.join("host-key.pub")).expect("the key");
         let mut settings = format!("IdentityFile {}\n", self.folder.join("key").display());
+        // The defaults cost the tests half of their time.
+        settings += "KexAlgorithms curve25519-sha256\nCiphers aes128-gcm@openssh.com\n";
         for (name, nth) in NAMES {
             let _ = writeln!(settings, "Host {name}\n HostName 192.168.1.{nth}");
         }

@@ -72,11 +72,17 @@ fn an_empty_host_names_each_next_step() -> Result<()> {
     fs::create_dir_all(host.file("/run/systemd/system")).expect("a directory");
     write("/etc/systemd/system/leasehold.service", "");
     write("/etc/systemd/system/leasehold-witness@.service", "");
-    says("status", "`systemctl start leasehold`");
+    says("status", "make one with `leasehold setup`");
     let of_witness = "/var/lib/leasehold-witness/shop";
     says(&format!("--data-dir {of_witness} status"), "`journalctl -u leasehold-witness@shop`");
-    fs::create_dir_all(host.file(of_witness)).expect("a directory");
-    says("status", &format!("add --data-dir {of_witness}"));
+    let listed = fs::read_to_string(site.path(0, "cluster.toml")).expect("the file");
+    for (instance, advice) in
+        [("shop", "/etc/leasehold/shop/secret"), ("web", "shop or --data-dir")]
+    {
+        fs::create_dir_all(host.file(of_witness.replace("shop", instance))).expect("a directory");
+        write(&format!("/etc/leasehold/{instance}/cluster.toml"), &listed);
+        says("status", advice);
+    }
 
     let (file, secret) = ("/etc/leasehold/cluster.toml", "/etc/leasehold/secret");
     write(file, "[cluster.directors]\nds1 = 1\n");

@@ -73,7 +73,7 @@ fn different_changes_of_one_setting_conflict_and_the_rest_is_merged() {
         (PRIORITY, ("= 150", "= 170"), priority),
         (PRIORITY, NO_PRIORITY, priority),
         (WEIGHT, NO_SERVER, "virtual_server.10.0.0.100:53.real_server.10.1.0.1:53"),
-        (("0.101/24", "0.101/32"), NO_VIP, "instance.web.virtual_ipaddress"),
+        (("0.101/24", "0.101/32"), NO_VIP, "instance.web.virtual_ipaddress.10.0.0.101"),
         (("0.1:53", "0.1:54"), NO_SERVER, "virtual_server.10.0.0.100:53.real_server"),
         (("0.101", "0.102"), ("0.101", "0.103"), "instance.web.virtual_ipaddress"),
         (

@@ -35,7 +35,7 @@ fn mistakes_name_the_item_or_the_argument() {
             ("add".to_owned(), format!("the name of the {key} is missing")),
             ("add other".to_owned(), "is missing".to_owned()),
             ("set web fall=0".to_owned(), "fall=0: ".to_owned()),
-            ("set web fal=2".to_owned(), "did you mean fall?".to_owned()),
+            ("set web intervall_ms=2".to_owned(), "did you mean interval_ms?".to_owned()),
         ] {
             let why = refused(&base, &format!("{key} {line}"));
             assert!(why.contains(&part) && !why.contains('\n'), "{key} {line}: {why}");

@@ -85,6 +85,7 @@ fn a_director_beside_keepalived_decides_unless_its_link_is_down_or_another_gets_
     {
         let mut site = LeaderWithDirectors::left_to_keepalived(LEFT_VIPS);
         site.probe(DS3, true, is_answered);
+        site.run(1);
         site.find_keepalived(false, false);
         site.director(DS2).report.interfaces_up.retain(|_| is_up);
         site.run(3);
