@@ -86,8 +86,8 @@ impl Edit for Reload {
         });
         editor.on_any("a read after the stale reloads", |director| editor.read(director, None))?;
         match reloaded {
-            // Only the refusal of a stale file names this remedy.
-            Err(error) if error.to_string().contains("--to-cluster-file") => Ok(()),
+            // Only the refusal of a stale file has these words.
+            Err(error) if error.to_string().contains("so nothing was applied") => Ok(()),
             Err(error) => Err(error),
             Ok(_) => Err(LabError::Argument("a stale file was not refused".to_owned())),
         }
