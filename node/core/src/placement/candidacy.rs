@@ -34,6 +34,11 @@ pub enum Lag {
 }
 
 impl Lag {
+    /// Whether the member has stopped following the log.
+    pub(crate) fn has_stalled(self) -> bool {
+        matches!(self, Self::Stuck | Self::Unreached)
+    }
+
     #[must_use]
     pub fn condition(self) -> Option<Condition> {
         let (severity, reason) = match self {
@@ -196,7 +201,7 @@ pub(super) fn conditions(director: &Director<'_>, slot: &PlacementSlot<'_>) -> V
         conditions.push(Condition::new(Code::LeftToKeepalived, why));
     }
     // A holder needs no new grant, so a lag matters only once the holder is stuck.
-    if !is_holder || slot.over || matches!(director.lag, Lag::Stuck | Lag::Unreached) {
+    if !is_holder || slot.over || director.lag.has_stalled() {
         conditions.extend(director.lag.condition());
     }
     conditions

@@ -58,6 +58,7 @@ pub use explain::{Explanation, Holding, Part, span};
 pub(crate) use failover_preview::QUORUM_NEEDS;
 pub use failover_preview::{FailoverPreview, Successor, vips_in_use};
 pub(crate) use forecast::{FORECAST_ROUNDS, Forecast, ForetoldMove};
+pub use keepalived::has_links_up;
 pub(crate) use keepalived::keepalived;
 pub use pin::{Pin, PinOutcome};
 pub use placer::Placer;
@@ -111,9 +112,7 @@ impl Director<'_> {
     }
 
     fn is_voting(&self) -> bool {
-        self.votes
-            && self.report.is_some_and(|report| !report.stopping)
-            && !matches!(self.lag, Lag::Stuck | Lag::Unreached)
+        self.votes && self.report.is_some_and(|report| !report.stopping) && !self.lag.has_stalled()
     }
 
     /// The name of `node`, or its number if it is not among `all`.

@@ -23,6 +23,7 @@ use leasehold_model::{BootNanos, Config, ForeignRouter, GroupId, MemberReport, N
 use leasehold_node_core::host::yielding::ClaimedVips;
 use leasehold_node_core::lease::member::OpenLeases;
 use leasehold_node_core::lease::report::Fact;
+use leasehold_node_core::placement::has_links_up;
 use leasehold_node_core::placement::timers::REPORT_INTERVAL;
 use leasehold_node_lease::ReportSender;
 use leasehold_node_lease::holding::Order;
@@ -270,9 +271,8 @@ impl VrrpThread {
                 None => Instance::new(name.to_owned(), group, adverts, now),
             };
             router.is_beside_keepalived = followed.report.yields_to_keepalived(instance);
-            router.is_left = router.is_beside_keepalived || state.is_left_to_keepalived(instance);
-            let mut links = instance.vips().map(|vip| instance.interface_of(vip, director.0));
-            router.has_links_up = links.all(|link| up.contains(link));
+            router.is_left_in_log = state.is_left_to_keepalived(instance);
+            router.has_links_up = has_links_up(&followed.report, &self.inputs.name, instance);
             all.push(router);
         }
         // Instances that left the configuration stop being master.
@@ -289,7 +289,7 @@ impl VrrpThread {
         if !self.is_start_applied {
             // This must reach the leader before the start makes this director eligible.
             let listening = ForeignRouter { listens: true, ..ForeignRouter::default() };
-            let left = all.iter().filter(|instance| instance.is_left);
+            let left = all.iter().filter(|instance| instance.is_left());
             let routers = left.map(|instance| (instance.name.clone(), listening.clone()));
             self.is_unreported |= self.inputs.report.send(Fact::ForeignRouters(routers.collect()));
         }

@@ -40,7 +40,7 @@ impl VrrpThread {
         }
         let (pace, open) = (self.inputs.pace.clone(), self.inputs.open.clone());
         let director = self.inputs.name.clone();
-        let leaves_any = self.routers.all().iter().any(|instance| instance.is_left);
+        let leaves_any = self.routers.all().iter().any(super::routers::Instance::is_left);
         self.probes.spawn_blocking(move || {
             let is_cancelled = &|| open.has_changed().is_err();
             let pacing = Pacing { pace: &pace, purpose: Purpose::OtherClusterProbe, is_cancelled };

@@ -32,8 +32,8 @@ pub(super) struct Instance {
     standing: Option<LeaseState>,
     claimed: Option<ForeignBinding>,
     foreign_use: ForeignUse,
-    /// It is left to keepalived, by this director or by the log.
-    pub(super) is_left: bool,
+    /// The log says that keepalived has served it.
+    pub(super) is_left_in_log: bool,
     /// This director [leaves it](leasehold_model::MemberReport::yields_to_keepalived) to a keepalived
     /// on its own host. Other directors can't see whether a backup remains, so they wait for it.
     pub(super) is_beside_keepalived: bool,
@@ -164,21 +164,21 @@ impl Routers {
     /// The routers that have had an event since the last call. Brings their probes up to date.
     pub(super) fn take_dirty(&mut self, now: BootNanos) -> BTreeSet<usize> {
         for index in &self.dirty {
+            let is_left = self.all[*index].is_left();
             let Instance {
                 router,
                 foreign_use,
                 standing,
                 claimed,
-                is_left,
                 is_beside_keepalived,
                 has_links_up,
                 ..
             } = &mut self.all[*index];
             let is_heard = router.foreign_master(now).is_some();
             foreign_use.handle_master(is_heard && *is_beside_keepalived, now);
-            let is_known = *claimed == Some(ForeignBinding::OnLink) || (is_heard && !*is_left);
+            let is_known = *claimed == Some(ForeignBinding::OnLink) || (is_heard && !is_left);
             match standing
-                .filter(|_| router.would_yield() || (*is_left && (*has_links_up || is_known)))
+                .filter(|_| router.would_yield() || (is_left && (*has_links_up || is_known)))
             {
                 Some(lease) => foreign_use.handle_state(lease, is_known, now),
                 None => *foreign_use = ForeignUse::default(),
@@ -202,15 +202,13 @@ impl Routers {
 
     pub(super) fn handle_probes(&mut self, round: &Round) {
         for index in self.probes.keys() {
-            let Instance { name, router, foreign_use, is_left, is_beside_keepalived, .. } =
-                &mut self.all[*index];
+            let is_left = self.all[*index].is_left();
+            let Instance { name, router, foreign_use, is_left_in_log, .. } = &mut self.all[*index];
             let interval = Duration::from_millis(router.settings().expected.interval_ms.into());
-            let probed = match (round.answered.contains(name), *is_left && round.keepalived_runs) {
+            let probed = match (round.answered.contains(name), is_left && round.keepalived_runs) {
                 (true, _) => Probed::Answered,
                 (false, true) => Probed::SilentBesideKeepalived,
-                (false, false) if *is_left && !*is_beside_keepalived => {
-                    Probed::SilentApartFromKeepalived
-                }
+                (false, false) if *is_left_in_log => Probed::SilentApartFromKeepalived,
                 (false, false) => Probed::Silent,
             };
             foreign_use.handle_probe(probed, interval, round.begun);
@@ -254,23 +252,29 @@ impl Instance {
             standing: None,
             claimed: None,
             foreign_use: ForeignUse::default(),
-            is_left: false,
+            is_left_in_log: false,
             is_beside_keepalived: false,
             has_links_up: false,
         }
     }
 
+    /// Whether it is left to keepalived, by this director or by the log.
+    pub(super) fn is_left(&self) -> bool {
+        self.is_beside_keepalived || self.is_left_in_log
+    }
+
     /// What the leader is told. An instance that yields is reported even without a foreign master.
     pub(super) fn foreign_router(&self, now: BootNanos) -> Option<ForeignRouter> {
-        let Self { router, foreign_use, is_left, is_beside_keepalived, .. } = self;
+        let Self { router, foreign_use, is_beside_keepalived, .. } = self;
+        let is_left = self.is_left();
         // The leader lets a director beside keepalived cut this wait short, but never an answer.
-        let only_listens = *is_left && !is_beside_keepalived && foreign_use.awaits_backup();
+        let only_listens = is_left && !is_beside_keepalived && foreign_use.awaits_backup();
         let master = router.foreign_master(now).map(|foreign| (foreign.source, foreign.priority));
         let listens = match is_left {
             true => !foreign_use.is_free(),
             false => router.listens(now) || foreign_use.awaits_silence(),
         };
-        (master.is_some() || router.would_yield() || *is_left).then(|| ForeignRouter {
+        (master.is_some() || router.would_yield() || is_left).then(|| ForeignRouter {
             master,
             listens,
             in_use: foreign_use.is_in_use() && !only_listens,
