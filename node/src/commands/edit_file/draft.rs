@@ -12,6 +12,9 @@ use crate::commands::config;
 
 const TEXT: &str = "cluster.toml";
 const BASE: &str = "base.json";
+/// Exists if somebody has edited the draft on a terminal.
+const INTERACTIVE: &str = "interactive";
+const OWN_FILES: [&str; 3] = [TEXT, BASE, INTERACTIVE];
 
 pub(super) struct Draft {
     folder: PathBuf,
@@ -60,16 +63,34 @@ impl Draft {
         write(&self.folder, BASE, &serde_json::to_string(base)?)
     }
 
+    pub(super) fn is_interactive(&self) -> bool {
+        self.folder.join(INTERACTIVE).exists()
+    }
+
+    pub(super) fn set_interactive(&self, is_interactive: bool) -> anyhow::Result<()> {
+        match (self.is_interactive(), is_interactive) {
+            (false, true) => write(&self.folder, INTERACTIVE, ""),
+            (true, false) => Ok(fs::remove_file(self.folder.join(INTERACTIVE))?),
+            _ => Ok(()),
+        }
+    }
+
     /// What an editor that died has saved beside the draft.
     pub(super) fn other_files(&self) -> Vec<PathBuf> {
         let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
-        let others = entries.filter(|entry| entry.file_name() != TEXT && entry.file_name() != BASE);
+        let others = entries.filter(|entry| OWN_FILES.iter().all(|own| entry.file_name() != *own));
         others.map(|entry| entry.path()).collect()
+    }
+
+    /// Whether an editor has left unsaved work. A name that ends with `~` is only a backup.
+    pub(super) fn has_unsaved_work(&self) -> bool {
+        let is_backup = |path: &PathBuf| path.to_string_lossy().ends_with('~');
+        self.path().exists() && !self.other_files().iter().all(is_backup)
     }
 
     /// Removes the draft, but not what an editor that died has saved beside it.
     pub(super) fn forget(self) {
-        for name in [TEXT, BASE] {
+        for name in OWN_FILES {
             drop(fs::remove_file(self.folder.join(name)));
         }
         drop(fs::remove_dir(&self.folder));

@@ -92,15 +92,24 @@ struct Session<'a> {
 impl Session<'_> {
     fn run(&self, editor: &Editor) -> anyhow::Result<()> {
         let (snapshot, _) = self.snapshot()?;
-        if !self.draft.path().exists() || self.is_untouched() {
+        if !self.has_edit() {
             let (text, base) = snapshot.begin()?;
             // A text never exists without its base.
             self.draft.set_base(&base)?;
             self.draft.set_text(&text)?;
         } else {
+            // A script would apply, without a question, what somebody has declined or abandoned.
+            ensure!(
+                keep_serving::can_ask() || !self.draft.is_interactive(),
+                "somebody has left an edit unfinished, and only a terminal resumes it; nothing was changed"
+            );
             out::note("resuming an unfinished edit; `leasehold edit --discard` would delete it");
         }
-        self.rebase(&snapshot)?;
+        self.draft.set_interactive(keep_serving::can_ask())?;
+        // Work that the editor recovers has the old base. On a later base, it would undo what came since.
+        if !self.draft.has_unsaved_work() {
+            self.rebase(&snapshot)?;
+        }
         loop {
             let before = self.draft.text()?;
             let edited = editor.open(&self.draft.path(), self.args.output.json);
@@ -128,7 +137,7 @@ impl Session<'_> {
         if is_applied && !has_rescued_files {
             return self.draft.remove();
         }
-        if is_applied || !self.draft.path().exists() || self.is_untouched() {
+        if is_applied || !self.has_edit() {
             self.draft.forget();
         } else {
             out::note(&format!(
@@ -138,6 +147,10 @@ impl Session<'_> {
             ));
         }
         result
+    }
+
+    fn has_edit(&self) -> bool {
+        self.draft.path().exists() && (!self.is_untouched() || self.draft.has_unsaved_work())
     }
 
     fn is_untouched(&self) -> bool {
@@ -234,15 +247,24 @@ impl Session<'_> {
         }
         ensure!(
             !edited.config.instances.is_empty() || edited.config == snapshot.running.config,
-            "the edit has no instances, so it would remove every VIP; if you mean that, run \
-             `leasehold apply --allow-empty {}`",
-            self.draft.path().display()
+            "the edit has no instances, so it would remove every VIP; if you mean that, run {}",
+            self.command_to_force(snapshot, " --allow-empty")
         );
         ensure!(
             self.args.confirm_within.is_none() || edited.section.arbiter == snapshot.arbiter(),
             "a rollback would not restore the arbiter; change it without --confirm-within"
         );
         Ok(edited)
+    }
+
+    /// It names the draft, since the host's file may lack other people's changes.
+    fn command_to_force(&self, snapshot: &Snapshot, options: &str) -> String {
+        format!(
+            "`leasehold apply{options} --if-revision {} {} && leasehold edit --discard`{}",
+            snapshot.revision,
+            self.draft.path().display(),
+            if self.target.is_remote() { ", each with the same --connect" } else { "" }
+        )
     }
 
     /// Has the directors try the change, shows the result, and applies it unless this is a dry run.
@@ -267,11 +289,8 @@ impl Session<'_> {
         let result = tried.preflight.as_ref().context(
             "the leader runs an earlier version, which can't try a change; finish the upgrade first",
         )?;
-        // A plain `apply` would send the host's file, which may lack other people's changes.
-        let remedy = format!(
-            "correct the edit, or force it with `leasehold apply --if-revision {revision} {}`",
-            self.draft.path().display()
-        );
+        let remedy =
+            format!("correct the edit, or force it with {}", self.command_to_force(snapshot, ""));
         let refuse_outages = |outages: &[String]| {
             ensure!(outages.is_empty(), refusal_with(outages, &remedy));
             Ok(())

@@ -85,6 +85,29 @@ fn a_conflict_is_refused_until_the_operator_resolves_it() -> Result<()> {
 }
 
 #[test]
+fn neither_recovered_work_nor_the_command_that_forces_an_edit_undoes_another_change() -> Result<()>
+{
+    let cluster = serving()?;
+    let died = edit_with(&cluster, 0, "", "sed 's/= 88/= 89/' $1 >$1.save; exit 1");
+    assert_has(&died, &["is kept in", "exit 1"]);
+    cluster.cli(1, &["instance", "set", INSTANCE, "director.ds1.priority=170"])?;
+    assert_has(&edit_with(&cluster, 0, "", "mv $1.save $1"), &["has left", "exit 0"]);
+    assert_has(&cluster.cli(0, &["export"])?, &["= 89", "= 170"]);
+
+    let force = |script| {
+        let refusal = edit_with(&cluster, 0, "", script);
+        let command = refusal.split('`').find(|part| part.starts_with("leasehold apply"));
+        format!("{{ {}; }}", command.unwrap_or_else(|| panic!("{refusal}")))
+    };
+    let outdated = force("sed -i s/eth0/eht0/ $1");
+    cluster.cli(1, &["instance", "set", INSTANCE, "director.ds1.priority=180"])?;
+    assert_has(&run(&cluster, 0, &outdated, "", None), &["exit 1"]);
+    assert_has(&run(&cluster, 0, &force("true"), "", None), &["the draft is deleted", "exit 0"]);
+    assert_has(&cluster.cli(0, &["export"])?, &["eht0", "= 180"]);
+    Ok(())
+}
+
+#[test]
 fn an_edit_that_is_not_applied_is_kept_and_leaves_the_file_alone() -> Result<()> {
     let cluster = serving()?;
     let file = read(&cluster, 0);
@@ -101,6 +124,7 @@ fn an_edit_that_is_not_applied_is_kept_and_leaves_the_file_alone() -> Result<()>
     run(&cluster, 0, killed, "echo '# unfinished' >>$1; kill -HUP $COMMAND", None);
     let declined = run(&cluster, 0, "leasehold edit", "true", Some("n\\n"));
     assert_has(&declined, &["resuming", "150 -> 160", "Apply it?", "is kept in", "exit 1"]);
+    assert_has(&edit_with(&cluster, 0, "", "true"), &["only a terminal", "is kept in", "exit 1"]);
     assert_eq!((read(&cluster, 0), revisions(&cluster)?), (file, 1));
 
     let twice = "if grep -q oops $1; then sed -i /oops/d $1; else echo oops >>$1; fi";
