@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_dataplane_core::firewall::nat_servers;
-use leasehold_model::{Config, Network, RealName, RealServer, Service, VirtualServer};
+use leasehold_model::{Config, Network, Protocol, RealName, RealServer, Service, VirtualServer};
 
 /// At most one line for each kind of hint. A real server is named only by the change that makes the
 /// hint apply to it.
@@ -13,9 +13,10 @@ pub fn hints(before: &Config, after: &Config) -> Vec<String> {
         server.real_servers.iter().filter(|real| real.checks.is_empty()).collect()
     });
     let unchecked = unchecked.map(|(first, others)| {
+        let kind = if first.protocol == Protocol::Udp { "udp" } else { "tcp" };
         format!(
             "hint: {first}{others} has no check, so it gets clients even when it is down; add one, \
-             such as check=tcp"
+             such as check={kind}"
         )
     });
 
@@ -78,6 +79,9 @@ mod tests {
         );
         let lines = of(&WEB.replace("10.0.0.", "10.0.1."));
         assert!(lines.len() == 1 && lines[0].contains(", like 1 more, has no"), "{lines:?}");
+        assert!(lines[0].ends_with("check=tcp"), "{lines:?}");
+        let lines = of(&WEB.replace("lb_algo", "protocol = \"udp\"\nlb_algo"));
+        assert!(lines[0].ends_with("check=udp"), "{lines:?}");
     }
 
     #[test]
