@@ -87,13 +87,7 @@ impl Addresses {
     /// # Errors
     /// If the kernel cannot be queried.
     pub async fn read(&self) -> Result<Vec<Bound>, DataplaneError> {
-        let request = RouteNetlinkMessage::GetAddress(AddressMessage::default());
-        let pick = |message| {
-            let RouteNetlinkMessage::NewAddress(address) = message else { return None };
-            Some(address)
-        };
-        let mut names = BTreeMap::new();
-        let all = dump(&self.handle, request, "addresses", pick).await?;
+        let (mut names, all) = (BTreeMap::new(), self.messages().await?);
         let named = all.iter().filter_map(|message| {
             let index = message.header.index;
             let name = names.entry(index).or_insert_with(|| self.changes.name_of(index));
@@ -102,6 +96,28 @@ impl Addresses {
         let actual: Vec<Bound> = named.collect();
         self.prefix_routes().handle_addresses(&actual);
         Ok(actual)
+    }
+
+    /// The IPv6 addresses that the kernel will replace: those for privacy, and deprecated ones.
+    ///
+    /// # Errors
+    /// If the kernel cannot be queried.
+    pub async fn short_lived(&self) -> Result<BTreeSet<IpAddr>, DataplaneError> {
+        // For IPv6, the flag of secondary addresses means `IFA_F_TEMPORARY`.
+        let flags = AddressHeaderFlags::Secondary | AddressHeaderFlags::Deprecated;
+        let all = self.messages().await?;
+        let flagged = all.iter().filter(|message| message.header.flags.intersects(flags));
+        let addresses = flagged.filter_map(|message| Some(bound(message, String::new())?.address));
+        Ok(addresses.filter(IpAddr::is_ipv6).collect())
+    }
+
+    async fn messages(&self) -> Result<Vec<AddressMessage>, DataplaneError> {
+        let request = RouteNetlinkMessage::GetAddress(AddressMessage::default());
+        let pick = |message| {
+            let RouteNetlinkMessage::NewAddress(address) = message else { return None };
+            Some(address)
+        };
+        dump(&self.handle, request, "addresses", pick).await
     }
 
     /// Applies `ops`, many at a time: first all unbinds, then all binds.

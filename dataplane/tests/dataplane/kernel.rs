@@ -286,3 +286,20 @@ fn one_call_writes_the_deadlines_of_many_groups() {
         }
     });
 }
+
+#[test]
+fn only_deprecated_and_temporary_ipv6_addresses_are_short_lived() {
+    let bed = Bed::new();
+    let director = bed.director.clone();
+    bed::block_in_ns(&bed.director, || async move {
+        std::fs::write("/proc/sys/net/ipv6/conf/eth0/use_tempaddr", "1").unwrap();
+        for address in ["10.77.0.9/24", "fd01::1/64 preferred_lft 0", "fd02::1/64 mngtmpaddr"] {
+            bed::ip(&format!("-n {director} addr add {address} dev eth0"));
+        }
+        let found = leasehold_dataplane::address::Addresses::open().unwrap().short_lived().await;
+        let found = Vec::from_iter(found.unwrap().iter().map(ToString::to_string));
+        let [deprecated, temporary] = &found[..] else { panic!("{found:?}") };
+        assert_eq!(deprecated, "fd01::1");
+        assert!(temporary.starts_with("fd02::") && temporary != "fd02::1", "{temporary}");
+    });
+}

@@ -215,9 +215,14 @@ pub(crate) fn fetch_config(
     let answer = fetch(target, false, revision)?;
     let name = revision
         .map_or("the current configuration".to_owned(), |number| format!("revision {number}"));
-    let (config, faults) = document::parse_toml(&name, &answer.toml);
+    Ok((parse_export(&name, &answer)?, answer.revision))
+}
+
+/// `name` is what an error calls the configuration.
+pub(crate) fn parse_export(name: &str, export: &ExportResponse) -> anyhow::Result<Config> {
+    let (config, faults) = document::parse_toml(name, &export.toml);
     match (config, faults.iter().find(|fault| fault.is_error())) {
-        (Some(config), None) => Ok((config, answer.revision)),
+        (Some(config), None) => Ok(config),
         (_, Some(fault)) => bail!("{fault}"),
         (None, None) => bail!("the cluster has no configuration"),
     }

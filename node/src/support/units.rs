@@ -1,5 +1,6 @@
 //! The packaged systemd units: which unit has a data directory, and how to start its daemon.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use leasehold_daemon::member::cluster_file::{ClusterFile, DEFAULT_PATH};
@@ -17,7 +18,7 @@ const UNIT_DIRS: [&str; 4] = [
 ];
 
 /// Has a data directory for each instance of `leasehold-witness@.service`.
-pub(crate) const WITNESS_DATA_DIRS: &str = "/var/lib/leasehold-witness";
+const WITNESS_DATA_DIRS: &str = "/var/lib/leasehold-witness";
 
 /// The command that starts the daemon for `data_dir` on this machine.
 pub(crate) fn how_to_start(data_dir: &Path) -> String {
@@ -64,16 +65,30 @@ fn has_director() -> bool {
     is_closed || Directory::is_occupied(data_dir) || Path::new(DEFAULT_PATH).exists()
 }
 
-/// A witness that has left keeps an empty directory, which does not count.
+/// The data directories of the witnesses that have been started.
 fn witness_data_dirs() -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(WITNESS_DATA_DIRS).into_iter().flatten().flatten();
-    let is_used = |path: &PathBuf| {
-        let name = path.file_name().unwrap_or_default();
-        Directory::is_occupied(path) || witness_file_of(&name.to_string_lossy()).exists()
-    };
-    let mut all = Vec::from_iter(entries.map(|entry| entry.path()).filter(is_used));
-    all.sort();
-    all
+    let witnesses = witness_folders().into_iter().filter(|name| is_witness(name));
+    witnesses
+        .map(|name| witness_data_dir(&name))
+        .filter(|path| path.symlink_metadata().is_ok())
+        .collect()
+}
+
+/// The names of all folders in the two places where a witness has its files and its data.
+pub(crate) fn witness_folders() -> BTreeSet<String> {
+    let parents = [Path::new(DEFAULT_PATH).with_file_name(""), WITNESS_DATA_DIRS.into()];
+    let entries = parents.iter().flat_map(std::fs::read_dir).flatten().flatten();
+    let folders = entries.filter(|entry| !entry.path().is_file());
+    folders.filter_map(|entry| entry.file_name().into_string().ok()).collect()
+}
+
+/// A witness that has left keeps an empty directory, which does not count.
+pub(crate) fn is_witness(instance: &str) -> bool {
+    Directory::is_occupied(&witness_data_dir(instance)) || witness_file_of(instance).exists()
+}
+
+pub(crate) fn witness_data_dir(instance: &str) -> PathBuf {
+    Path::new(WITNESS_DATA_DIRS).join(instance)
 }
 
 /// What is wrong with the cluster file or the secret of a host that is not a member yet.
@@ -109,7 +124,7 @@ fn witness_instance(data_dir: &Path) -> Option<String> {
     let resolve = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let data_dir = resolve(data_dir);
     let instance = data_dir.file_name()?.to_str()?;
-    (resolve(&Path::new(WITNESS_DATA_DIRS).join(instance)) == data_dir).then(|| instance.to_owned())
+    (resolve(&witness_data_dir(instance)) == data_dir).then(|| instance.to_owned())
 }
 
 /// The unit that has `data_dir`, if it is installed and systemd runs.

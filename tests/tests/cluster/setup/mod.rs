@@ -100,6 +100,8 @@ fn a_pair_and_a_witness_get_a_package_by_sudo() -> Result<()> {
          sed -i '1i User admin' /var/lib/operator/.ssh/config",
         root().join("node/systemd").display()
     ));
+    // A folder with another purpose is not taken for a witness.
+    site.on("root@web1", "mkdir -p /etc/leasehold/webhook; echo x >/etc/leasehold/webhook/secret");
     let command = command_of("witness.md", "--witness");
     let output = run_within_a_minute(&site, &format!("{command} --package leasehold.deb --yes"));
     assert!(output.contains("install leasehold.deb") && output.contains(SERVED), "{output}");

@@ -1,6 +1,6 @@
 //! Finds what this host has already. Nothing here changes the host.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
@@ -10,11 +10,8 @@ use leasehold_daemon::director::kernel::lifetime;
 use leasehold_daemon::member::cluster_file::{ClusterFile, DEFAULT_PATH, read_text};
 use leasehold_daemon::member::own_address;
 use leasehold_daemon::support::paths::PINS;
-use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::fence::Fence;
-use leasehold_dataplane::links;
 use leasehold_model::{Config, Role};
-use leasehold_node_config::document;
 use leasehold_node_core::setup::{HostFacts, Installation, Membership, SecretFacts, UnitFacts};
 use leasehold_raft::identity::{Directory, Identity, SharedSecret};
 
@@ -33,9 +30,8 @@ pub(super) fn survey(
         units::has_systemd(),
         "systemd does not run here; see containers.md in the manual for other ways to start Leasehold"
     );
-    let addresses = host_addresses::read()?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let links = runtime.block_on(async { links::list(Addresses::open()?.handle()).await })?;
+    let (addresses, links) = runtime.block_on(host_addresses::read_with_links())?;
     let in_use = addresses.iter().filter(|own| own.suits_member).map(|own| own.interface.as_str());
     let vrids = match listens_for_adverts {
         true => runtime.block_on(vips::advertised_vrids(in_use.collect()))?,
@@ -45,11 +41,7 @@ pub(super) fn survey(
     if let Some(membership) = &mut director.membership {
         membership.config = running_config(target);
     }
-    let witnesses = witness_instances().into_iter().map(|name| {
-        let data_dir = Path::new(units::WITNESS_DATA_DIRS).join(&name);
-        let file = units::witness_file_of(&name);
-        Ok((name.clone(), unit(&format!("leasehold-witness@{name}"), &file, None, &data_dir)?))
-    });
+    let obstacle = director.membership.is_none().then(director_obstacle).and_then(Result::err);
     let mut facts = HostFacts {
         hostname: nix::sys::utsname::uname()?.nodename().to_string_lossy().into_owned(),
         addresses,
@@ -62,10 +54,10 @@ pub(super) fn survey(
             Installation::WithoutUnits
         },
         firewall: ports::running_firewall(),
-        director_obstacle: director_obstacle().err().map(|why| format!("{why:#}")),
+        director_obstacle: obstacle.map(|why| format!("{why:#}")),
         witness_obstacle: witness_obstacle(),
         director,
-        witnesses: witnesses.collect::<anyhow::Result<_>>()?,
+        witnesses: witnesses()?,
         ..HostFacts::default()
     };
     let units = facts.witnesses.values().chain([&facts.director]);
@@ -108,17 +100,24 @@ fn unit(
     })
 }
 
-/// The names of the folders that have a witness's files or its data.
-fn witness_instances() -> BTreeSet<String> {
-    let parents = [Path::new(DEFAULT_PATH).with_file_name(""), units::WITNESS_DATA_DIRS.into()];
-    let entries = parents.iter().flat_map(fs::read_dir).flatten().flatten();
-    let folders = entries.filter(|entry| entry.path().is_dir());
-    folders.filter_map(|entry| entry.file_name().into_string().ok()).collect()
+/// This host's witnesses, and the folders in which an interrupted run may have left a secret.
+fn witnesses() -> anyhow::Result<BTreeMap<String, UnitFacts>> {
+    let mut all = BTreeMap::new();
+    for name in units::witness_folders() {
+        let (file, data_dir) = (units::witness_file_of(&name), units::witness_data_dir(&name));
+        match unit(&format!("leasehold-witness@{name}"), &file, None, &data_dir) {
+            Ok(facts) => drop(all.insert(name, facts)),
+            Err(error) if units::is_witness(&name) => return Err(error),
+            // The folder has another purpose, and its file `secret` is not Leasehold's.
+            Err(_) => {}
+        }
+    }
+    Ok(all)
 }
 
 fn running_config(target: &Target) -> Option<Config> {
-    let export = config::fetch(target, true, None).ok()?;
-    document::parse_toml("", &export.toml).0.filter(|config| *config != Config::default())
+    let config = config::parse_export("", &config::fetch(target, true, None).ok()?).ok()?;
+    (config != Config::default()).then_some(config)
 }
 
 fn director_obstacle() -> anyhow::Result<()> {
