@@ -248,6 +248,38 @@ fn the_vip_stays_with_keepalived_when_no_daemon_runs_beside_it() -> Result<()> {
     Ok(())
 }
 
+/// ds1's keepalived is stopped, the master is no member, and no other director runs.
+#[test]
+fn a_few_lost_probes_after_a_restart_do_not_take_the_vip_from_keepalived() -> Result<()> {
+    let plan = Plan { directors: 2, witness: true, own_pins: true, ..Plan::new(find_binary()?) };
+    let mut cluster = Cluster::start(&plan)?;
+    let neighbour = Host::new("neighbour")?;
+    cluster.lan.attach(&neighbour, "eth0", 60)?;
+    let _master = keepalived(&neighbour, 90, "MASTER")?;
+    cluster.stop(0)?;
+    let leftover = "mkdir -p /etc/keepalived; touch /etc/keepalived/keepalived.conf";
+    cluster.nodes()[0].host.run("sh", &["-ec", leftover])?;
+    cluster.run(0)?;
+    cluster.eventually_prints(0, &["status"], "OK")?;
+    // With this interval, an election of keepalived may take 80 s.
+    let settings = "version = 3\nadvert_int_ms = 20000\n";
+    cluster.apply("toml", &(instance("VI_1", 88, &[vip()]) + settings))?;
+    cluster.eventually_prints(1, &["status"], "keepalived still serves the VIP")?;
+
+    cluster.stop(1)?;
+    cluster.stop(0)?;
+    let rule = format!("type filter hook input priority 0; arp daddr ip {VIP} counter drop;");
+    neighbour.run("nft", &[&format!("table arp lossy {{ chain input {{ {rule} }}; }}")])?;
+    cluster.run(0)?;
+    cluster.wait_for("40 lost probes, or a holder", |this| {
+        let rules = neighbour.run("nft", &["list", "ruleset"]).ok()?;
+        let lost: u32 = rules.split("packets ").nth(1)?.split(' ').next()?.parse().ok()?;
+        (lost >= 40 || this.holder("VI_1").is_some()).then_some(())
+    })?;
+    assert_eq!(cluster.holder("VI_1"), None);
+    Ok(())
+}
+
 #[test]
 fn a_director_that_returns_to_a_serving_cluster_fences_its_keepalived() -> Result<()> {
     let mut cluster = serving()?;
