@@ -52,7 +52,8 @@ pub(crate) fn edit(target: &Target, args: &EditFile) -> anyhow::Result<()> {
         "{name} is a witness, which applies nothing; edit on a director"
     );
     let editor = Editor::find()?;
-    let session = Session { target, args: &args.reload, name, draft: Draft::lock(folder)? };
+    let draft = Draft::lock(folder)?;
+    let session = Session { target, args: &args.reload, is_forced: args.force, name, draft };
     let rescued = session.draft.other_files();
     for path in &rescued {
         out::note(&format!(
@@ -84,6 +85,7 @@ fn discard(draft: Draft, json: bool) -> anyhow::Result<()> {
 struct Session<'a> {
     target: &'a Target,
     args: &'a Reload,
+    is_forced: bool,
     /// The member that the command talks to.
     name: String,
     draft: Draft,
@@ -119,6 +121,11 @@ impl Session<'_> {
                 bail!("the editor left an empty file, so nothing was changed");
             }
             edited?;
+            // Submitting would move the base, which that work still needs.
+            ensure!(
+                !(self.is_untouched() && self.draft.has_unsaved_work()),
+                "the draft lacks the work that an editor has left beside it, so nothing was changed"
+            );
             match self.submit() {
                 Err(error)
                     if keep_serving::can_ask() && after != before && !error.is::<Final>() =>
@@ -245,26 +252,18 @@ impl Session<'_> {
             ),
             Some(_) | None => {}
         }
+        let removes_all =
+            edited.config.instances.is_empty() && edited.config != snapshot.running.config;
         ensure!(
-            !edited.config.instances.is_empty() || edited.config == snapshot.running.config,
-            "the edit has no instances, so it would remove every VIP; if you mean that, run {}",
-            self.command_to_force(snapshot, " --allow-empty")
+            self.is_forced || !removes_all,
+            "the edit has no instances, so it would remove every VIP; if you mean that, run the \
+             command again with --force"
         );
         ensure!(
             self.args.confirm_within.is_none() || edited.section.arbiter == snapshot.arbiter(),
             "a rollback would not restore the arbiter; change it without --confirm-within"
         );
         Ok(edited)
-    }
-
-    /// It names the draft, since the host's file may lack other people's changes.
-    fn command_to_force(&self, snapshot: &Snapshot, options: &str) -> String {
-        format!(
-            "`leasehold apply{options} --if-revision {} {} && leasehold edit --discard`{}",
-            snapshot.revision,
-            self.draft.path().display(),
-            if self.target.is_remote() { ", each with the same --connect" } else { "" }
-        )
     }
 
     /// Has the directors try the change, shows the result, and applies it unless this is a dry run.
@@ -281,7 +280,7 @@ impl Session<'_> {
             if_settings: Some(serde_json::to_string(&settings)?),
             message: self.args.message.clone().unwrap_or_else(|| format!("edit on {}", self.name)),
             confirm_within_ms: within.transpose()?,
-            allow_empty: edited.config == running.config,
+            allow_empty: self.is_forced || edited.config == running.config,
             ..ApplyRequest::default()
         };
         let send = |request| config::submit(self.target, &edited.config, request);
@@ -289,10 +288,9 @@ impl Session<'_> {
         let result = tried.preflight.as_ref().context(
             "the leader runs an earlier version, which can't try a change; finish the upgrade first",
         )?;
-        let remedy =
-            format!("correct the edit, or force it with {}", self.command_to_force(snapshot, ""));
         let refuse_outages = |outages: &[String]| {
-            ensure!(outages.is_empty(), refusal_with(outages, &remedy));
+            let remedy = "correct the edit, or run the command again with --force";
+            ensure!(self.is_forced || outages.is_empty(), refusal_with(outages, remedy));
             Ok(())
         };
         refuse_outages(&result.outages)?;
@@ -304,10 +302,13 @@ impl Session<'_> {
             let plan = tried.changed_settings.iter().chain([&tried.plan_text]);
             plan.chain(&tried.warnings)
                 .chain(&result.removals)
+                .chain(&result.outages)
                 .for_each(|text| out::note(text.trim_end()));
-            out::note(
-                "the directors have tried the change, and no VIP that it lists would go down",
-            );
+            if result.outages.is_empty() {
+                out::note(
+                    "the directors have tried the change, and no VIP that it lists would go down",
+                );
+            }
         }
         if asks {
             keep_serving::ask_yes("Apply it?").map_err(Final)?;

@@ -85,25 +85,26 @@ fn a_conflict_is_refused_until_the_operator_resolves_it() -> Result<()> {
 }
 
 #[test]
-fn neither_recovered_work_nor_the_command_that_forces_an_edit_undoes_another_change() -> Result<()>
-{
+fn neither_recovered_work_nor_a_forced_edit_undoes_another_change() -> Result<()> {
     let cluster = serving()?;
     let died = edit_with(&cluster, 0, "", "sed 's/= 88/= 89/' $1 >$1.save; exit 1");
     assert_has(&died, &["is kept in", "exit 1"]);
     cluster.cli(1, &["instance", "set", INSTANCE, "director.ds1.priority=170"])?;
+    assert_has(&edit_with(&cluster, 0, "", "true"), &["has left", "is kept in", "exit 1"]);
     assert_has(&edit_with(&cluster, 0, "", "mv $1.save $1"), &["has left", "exit 0"]);
     assert_has(&cluster.cli(0, &["export"])?, &["= 89", "= 170"]);
 
-    let force = |script| {
-        let refusal = edit_with(&cluster, 0, "", script);
-        let command = refusal.split('`').find(|part| part.starts_with("leasehold apply"));
-        format!("{{ {}; }}", command.unwrap_or_else(|| panic!("{refusal}")))
-    };
-    let outdated = force("sed -i s/eth0/eht0/ $1");
+    let refused = edit_with(&cluster, 0, "", "sed -i 's/eth0/eht0/; 1i # a new card' $1");
+    assert_has(&refused, &["would go down", "--force", "exit 1"]);
     cluster.cli(1, &["instance", "set", INSTANCE, "director.ds1.priority=180"])?;
-    assert_has(&run(&cluster, 0, &outdated, "", None), &["exit 1"]);
-    assert_has(&run(&cluster, 0, &force("true"), "", None), &["the draft is deleted", "exit 0"]);
+    assert_has(&edit_with(&cluster, 0, "--force", "true"), &["would go down", "exit 0"]);
     assert_has(&cluster.cli(0, &["export"])?, &["eht0", "= 180"]);
+    assert_has(&read(&cluster, 0), &["eht0", "= 180", "# a new card"]);
+
+    let emptied = edit_with(&cluster, 0, "", "sed -i '/^.instance/,$d' $1");
+    assert_has(&emptied, &["remove every VIP", "--force", "exit 1"]);
+    assert_has(&edit_with(&cluster, 0, "--force", "true"), &["is now active", "exit 0"]);
+    assert!(!cluster.cli(0, &["export"])?.contains(INSTANCE));
     Ok(())
 }
 
