@@ -24,7 +24,7 @@ pub(crate) struct EditFile {
     #[command(flatten)]
     pub(crate) reload: Reload,
     /// Apply the edit although a VIP would go down, or no instance would be left.
-    #[arg(long, conflicts_with_all = ["discard", "dry_run"])]
+    #[arg(long, conflicts_with = "discard")]
     pub(crate) force: bool,
     /// Delete the draft of an unfinished edit, and open no editor.
     #[arg(long, conflicts_with_all = ["message", "dry_run", "confirm_within"])]

@@ -75,25 +75,19 @@ impl Draft {
         }
     }
 
-    /// What an editor that died has saved beside the draft.
+    /// What an editor has saved beside the draft.
     pub(super) fn other_files(&self) -> Vec<PathBuf> {
         let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
         let others = entries.filter(|entry| OWN_FILES.iter().all(|own| entry.file_name() != *own));
         others.map(|entry| entry.path()).collect()
     }
 
-    /// Whether an editor has left unsaved work. A name that ends with `~` is only a backup.
-    pub(super) fn has_unsaved_work(&self) -> bool {
-        let is_backup = |path: &PathBuf| path.to_string_lossy().ends_with('~');
-        self.path().exists() && !self.other_files().iter().all(is_backup)
-    }
-
-    /// Removes the draft, but not what an editor that died has saved beside it.
-    pub(super) fn forget(self) {
-        for name in OWN_FILES {
-            drop(fs::remove_file(self.folder.join(name)));
+    pub(super) fn remove_other_files_except(&self, kept: &[PathBuf]) -> anyhow::Result<()> {
+        for path in self.other_files().iter().filter(|path| !kept.contains(path)) {
+            let removed = fs::remove_file(path).or_else(|_| fs::remove_dir_all(path));
+            removed.with_context(|| format!("removing {}", path.display()))?;
         }
-        drop(fs::remove_dir(&self.folder));
+        Ok(())
     }
 
     /// Also removes the editor's copies, since they may have secrets.

@@ -54,15 +54,8 @@ pub(crate) fn edit(target: &Target, args: &EditFile) -> anyhow::Result<()> {
     let editor = Editor::find()?;
     let draft = Draft::lock(folder)?;
     let session = Session { target, args: &args.reload, is_forced: args.force, name, draft };
-    let rescued = session.draft.other_files();
-    for path in &rescued {
-        out::note(&format!(
-            "an editor has left {}; `leasehold edit --discard` deletes it",
-            path.display()
-        ));
-    }
     let result = session.run(&editor);
-    session.end(result, !rescued.is_empty())
+    session.end(result)
 }
 
 /// With `--connect`, drafts are in the user's own directory for state.
@@ -94,7 +87,7 @@ struct Session<'a> {
 impl Session<'_> {
     fn run(&self, editor: &Editor) -> anyhow::Result<()> {
         let (snapshot, _) = self.snapshot()?;
-        if !self.has_edit() {
+        if !self.has_edit() || !self.draft.path().exists() {
             let (text, base) = snapshot.begin()?;
             // A text never exists without its base.
             self.draft.set_base(&base)?;
@@ -108,9 +101,12 @@ impl Session<'_> {
             out::note("resuming an unfinished edit; `leasehold edit --discard` would delete it");
         }
         self.draft.set_interactive(keep_serving::can_ask())?;
-        // Work that the editor recovers has the old base. On a later base, it would undo what came since.
-        if !self.draft.has_unsaved_work() {
-            self.rebase(&snapshot)?;
+        // Work that is recovered from these files has the old base. On a later base, it would undo
+        // what came since. So nothing is merged or submitted while they exist.
+        let unsaved_work = self.draft.other_files();
+        match self.require_no_unsaved_work() {
+            Ok(()) => drop(self.rebase(&snapshot)?),
+            Err(error) => out::note(&error.to_string()),
         }
         loop {
             let before = self.draft.text()?;
@@ -121,11 +117,9 @@ impl Session<'_> {
                 bail!("the editor left an empty file, so nothing was changed");
             }
             edited?;
-            // Submitting would move the base, which that work still needs.
-            ensure!(
-                !(self.is_untouched() && self.draft.has_unsaved_work()),
-                "the draft lacks the work that an editor has left beside it, so nothing was changed"
-            );
+            // An editor that ends well leaves only backups.
+            self.draft.remove_other_files_except(&unsaved_work)?;
+            self.require_no_unsaved_work().context("nothing was changed")?;
             match self.submit() {
                 Err(error)
                     if keep_serving::can_ask() && after != before && !error.is::<Final>() =>
@@ -138,26 +132,33 @@ impl Session<'_> {
         }
     }
 
+    fn require_no_unsaved_work(&self) -> anyhow::Result<()> {
+        let files = self.draft.other_files();
+        let names = Vec::from_iter(files.iter().map(|path| path.display().to_string()));
+        ensure!(
+            names.is_empty(),
+            "an editor has left work in {}; recover what you need, and delete that",
+            names.join(" and ")
+        );
+        Ok(())
+    }
+
     /// Keeps the draft if it has anything that is neither applied nor in the cluster file.
-    fn end(self, result: anyhow::Result<()>, has_rescued_files: bool) -> anyhow::Result<()> {
+    fn end(self, result: anyhow::Result<()>) -> anyhow::Result<()> {
         let is_applied = result.is_ok() && !self.args.dry_run;
-        if is_applied && !has_rescued_files {
-            return self.draft.remove();
-        }
         if is_applied || !self.has_edit() {
-            self.draft.forget();
-        } else {
-            out::note(&format!(
-                "your edit is kept in {}; `leasehold edit` resumes it, and `leasehold edit \
-                 --discard` deletes it",
-                self.draft.path().display()
-            ));
+            return result.and(self.draft.remove());
         }
+        out::note(&format!(
+            "your edit is kept in {}; `leasehold edit` resumes it, and `leasehold edit --discard` \
+             deletes it",
+            self.draft.path().display()
+        ));
         result
     }
 
     fn has_edit(&self) -> bool {
-        self.draft.path().exists() && (!self.is_untouched() || self.draft.has_unsaved_work())
+        (self.draft.path().exists() && !self.is_untouched()) || !self.draft.other_files().is_empty()
     }
 
     fn is_untouched(&self) -> bool {
@@ -256,8 +257,8 @@ impl Session<'_> {
             edited.config.instances.is_empty() && edited.config != snapshot.running.config;
         ensure!(
             self.is_forced || !removes_all,
-            "the edit has no instances, so it would remove every VIP; if you mean that, run the \
-             command again with --force"
+            "the edit has no instances, so it would remove every VIP; if you mean that, {}",
+            how_to_force()
         );
         ensure!(
             self.args.confirm_within.is_none() || edited.section.arbiter == snapshot.arbiter(),
@@ -284,16 +285,17 @@ impl Session<'_> {
             ..ApplyRequest::default()
         };
         let send = |request| config::submit(self.target, &edited.config, request);
-        let tried = send(keep_serving::as_preflight(&request))?;
-        let result = tried.preflight.as_ref().context(
+        let mut tried = send(keep_serving::as_preflight(&request))?;
+        let mut result = tried.preflight.clone().context(
             "the leader runs an earlier version, which can't try a change; finish the upgrade first",
         )?;
-        let refuse_outages = |outages: &[String]| {
-            let remedy = "correct the edit, or run the command again with --force";
-            ensure!(self.is_forced || outages.is_empty(), refusal_with(outages, remedy));
-            Ok(())
+        let refusal = |outages: &[String]| {
+            refusal_with(outages, &format!("correct the edit, or {}", how_to_force()))
         };
-        refuse_outages(&result.outages)?;
+        ensure!(self.is_forced || result.outages.is_empty(), refusal(&result.outages));
+        let forced = Vec::from_iter(result.outages.iter().map(|line| format!("warning: {line}")));
+        tried.warnings.extend(forced.clone());
+        result.warnings.extend(forced);
         if self.args.dry_run {
             return Ok(tried);
         }
@@ -302,7 +304,6 @@ impl Session<'_> {
             let plan = tried.changed_settings.iter().chain([&tried.plan_text]);
             plan.chain(&tried.warnings)
                 .chain(&result.removals)
-                .chain(&result.outages)
                 .for_each(|text| out::note(text.trim_end()));
             if result.outages.is_empty() {
                 out::note(
@@ -314,7 +315,8 @@ impl Session<'_> {
             keep_serving::ask_yes("Apply it?").map_err(Final)?;
             // The question may have been open for long.
             let again = send(keep_serving::as_preflight(&request))?;
-            refuse_outages(&again.preflight.unwrap_or_default().outages)?;
+            let outages = again.preflight.unwrap_or_default().outages;
+            ensure!(outages.len() <= result.outages.len(), refusal(&outages));
         }
         let mut answer = send(request)?;
         if self.args.output.json {
@@ -344,6 +346,14 @@ impl Session<'_> {
             }
             Err(error) => answer.warnings.push(format!("warning: reloading the file: {error:#}")),
         }
+    }
+}
+
+/// A script's editor has changed the draft already, and must not run a second time.
+fn how_to_force() -> &'static str {
+    match keep_serving::can_ask() {
+        true => "run the command again with --force",
+        false => "run the command again with VISUAL=true and --force",
     }
 }
 

@@ -90,20 +90,28 @@ fn neither_recovered_work_nor_a_forced_edit_undoes_another_change() -> Result<()
     let died = edit_with(&cluster, 0, "", "sed 's/= 88/= 89/' $1 >$1.save; exit 1");
     assert_has(&died, &["is kept in", "exit 1"]);
     cluster.cli(1, &["instance", "set", INSTANCE, "director.ds1.priority=170"])?;
-    assert_has(&edit_with(&cluster, 0, "", "true"), &["has left", "is kept in", "exit 1"]);
+    for script in ["true", "echo '# saved' >>$1"] {
+        let said = edit_with(&cluster, 0, "--dry-run", script);
+        assert_has(&said, &["has left work in", "cluster.toml.save", "is kept in", "exit 1"]);
+    }
     assert_has(&edit_with(&cluster, 0, "", "mv $1.save $1"), &["has left", "exit 0"]);
     assert_has(&cluster.cli(0, &["export"])?, &["= 89", "= 170"]);
 
-    let refused = edit_with(&cluster, 0, "", "sed -i 's/eth0/eht0/; 1i # a new card' $1");
-    assert_has(&refused, &["would go down", "--force", "exit 1"]);
+    assert_has(&edit_with(&cluster, 0, "", "sed -i.bak s/absent// $1"), &["exit 0"]);
+    let refused = edit_with(&cluster, 0, "", "sed -i.bak 's/eth0/eht0/; 1i # a new card' $1");
+    assert_has(&refused, &["would go down", "with VISUAL=true and --force", "exit 1"]);
     cluster.cli(1, &["instance", "set", INSTANCE, "director.ds1.priority=180"])?;
-    assert_has(&edit_with(&cluster, 0, "--force", "true"), &["would go down", "exit 0"]);
+    for options in ["--dry-run", "--json"] {
+        let command = format!("VISUAL=true leasehold edit --force {options}");
+        assert_has(&run(&cluster, 0, &command, "false", None), &["would go down", "exit 0"]);
+    }
     assert_has(&cluster.cli(0, &["export"])?, &["eht0", "= 180"]);
     assert_has(&read(&cluster, 0), &["eht0", "= 180", "# a new card"]);
 
     let emptied = edit_with(&cluster, 0, "", "sed -i '/^.instance/,$d' $1");
     assert_has(&emptied, &["remove every VIP", "--force", "exit 1"]);
-    assert_has(&edit_with(&cluster, 0, "--force", "true"), &["is now active", "exit 0"]);
+    let forced = run(&cluster, 0, "leasehold edit --force", "true", Some("y\\n"));
+    assert_has(&forced, &["Apply it?", "is now active", "exit 0"]);
     assert!(!cluster.cli(0, &["export"])?.contains(INSTANCE));
     Ok(())
 }
