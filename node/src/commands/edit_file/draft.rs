@@ -15,6 +15,7 @@ const BASE: &str = "base.json";
 /// Exists if somebody has edited the draft on a terminal.
 const INTERACTIVE: &str = "interactive";
 const OWN_FILES: [&str; 3] = [TEXT, BASE, INTERACTIVE];
+const BACKUP_SUFFIXES: [&str; 2] = ["~", ".bak"];
 
 pub(super) struct Draft {
     folder: PathBuf,
@@ -75,19 +76,15 @@ impl Draft {
         }
     }
 
-    /// What an editor has saved beside the draft.
-    pub(super) fn other_files(&self) -> Vec<PathBuf> {
+    /// What an editor has saved beside the draft, except backups. Its exit status tells nothing
+    /// about these files: `xterm -e vim` succeeds when its window is closed.
+    pub(super) fn unsaved_work(&self) -> Vec<PathBuf> {
+        let is_work = |name: &str| {
+            !OWN_FILES.contains(&name) && !BACKUP_SUFFIXES.iter().any(|end| name.ends_with(end))
+        };
         let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
-        let others = entries.filter(|entry| OWN_FILES.iter().all(|own| entry.file_name() != *own));
-        others.map(|entry| entry.path()).collect()
-    }
-
-    pub(super) fn remove_other_files_except(&self, kept: &[PathBuf]) -> anyhow::Result<()> {
-        for path in self.other_files().iter().filter(|path| !kept.contains(path)) {
-            let removed = fs::remove_file(path).or_else(|_| fs::remove_dir_all(path));
-            removed.with_context(|| format!("removing {}", path.display()))?;
-        }
-        Ok(())
+        let work = entries.filter(|entry| is_work(&entry.file_name().to_string_lossy()));
+        work.map(|entry| entry.path()).collect()
     }
 
     /// Also removes the editor's copies, since they may have secrets.

@@ -88,6 +88,7 @@ impl Session<'_> {
     fn run(&self, editor: &Editor) -> anyhow::Result<()> {
         let (snapshot, _) = self.snapshot()?;
         if !self.has_edit() || !self.draft.path().exists() {
+            self.require_no_unsaved_work()?;
             let (text, base) = snapshot.begin()?;
             // A text never exists without its base.
             self.draft.set_base(&base)?;
@@ -101,9 +102,6 @@ impl Session<'_> {
             out::note("resuming an unfinished edit; `leasehold edit --discard` would delete it");
         }
         self.draft.set_interactive(keep_serving::can_ask())?;
-        // Work that is recovered from these files has the old base. On a later base, it would undo
-        // what came since. So nothing is merged or submitted while they exist.
-        let unsaved_work = self.draft.other_files();
         match self.require_no_unsaved_work() {
             Ok(()) => drop(self.rebase(&snapshot)?),
             Err(error) => out::note(&error.to_string()),
@@ -117,8 +115,6 @@ impl Session<'_> {
                 bail!("the editor left an empty file, so nothing was changed");
             }
             edited?;
-            // An editor that ends well leaves only backups.
-            self.draft.remove_other_files_except(&unsaved_work)?;
             self.require_no_unsaved_work().context("nothing was changed")?;
             match self.submit() {
                 Err(error)
@@ -132,8 +128,10 @@ impl Session<'_> {
         }
     }
 
+    /// Work that is recovered from an editor's files has the draft's base. On a later base, it would
+    /// undo what came since. So nothing is begun, merged or submitted while such files exist.
     fn require_no_unsaved_work(&self) -> anyhow::Result<()> {
-        let files = self.draft.other_files();
+        let files = self.draft.unsaved_work();
         let names = Vec::from_iter(files.iter().map(|path| path.display().to_string()));
         ensure!(
             names.is_empty(),
@@ -158,7 +156,8 @@ impl Session<'_> {
     }
 
     fn has_edit(&self) -> bool {
-        (self.draft.path().exists() && !self.is_untouched()) || !self.draft.other_files().is_empty()
+        let is_changed = self.draft.path().exists() && !self.is_untouched();
+        is_changed || !self.draft.unsaved_work().is_empty()
     }
 
     fn is_untouched(&self) -> bool {

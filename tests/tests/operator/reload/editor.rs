@@ -1,5 +1,7 @@
 //! `leasehold edit`, with scripts as editors.
 
+use std::fs;
+
 use leasehold_lab::cluster::Cluster;
 use leasehold_lab::{Result, find_binary};
 use leasehold_tests::{Folder, INSTANCE};
@@ -87,9 +89,14 @@ fn a_conflict_is_refused_until_the_operator_resolves_it() -> Result<()> {
 #[test]
 fn neither_recovered_work_nor_a_forced_edit_undoes_another_change() -> Result<()> {
     let cluster = serving()?;
-    let died = edit_with(&cluster, 0, "", "sed 's/= 88/= 89/' $1 >$1.save; exit 1");
-    assert_has(&died, &["is kept in", "exit 1"]);
+    // The editor's terminal is closed, and reports success.
+    let died = edit_with(&cluster, 0, "", "cp $1 $1~; sed 's/= 88/= 89/' $1 >$1.save");
+    assert_has(&died, &["has left work in", "is kept in", "exit 1"]);
     cluster.cli(1, &["instance", "set", INSTANCE, "director.ds1.priority=170"])?;
+    let draft = cluster.member_cli(0).data_dir.join("draft/cluster.toml");
+    fs::rename(&draft, draft.with_extension("bak")).expect("a draft");
+    assert_has(&edit_with(&cluster, 0, "", "mv $1.save $1"), &["has left work in", "exit 1"]);
+    fs::rename(draft.with_extension("bak"), &draft).expect("a draft");
     for script in ["true", "echo '# saved' >>$1"] {
         let said = edit_with(&cluster, 0, "--dry-run", script);
         assert_has(&said, &["has left work in", "cluster.toml.save", "is kept in", "exit 1"]);
