@@ -15,7 +15,7 @@ const BASE: &str = "base.json";
 /// Exists if somebody has edited the draft on a terminal.
 const INTERACTIVE: &str = "interactive";
 const OWN_FILES: [&str; 3] = [TEXT, BASE, INTERACTIVE];
-const BACKUP_SUFFIXES: [&str; 2] = ["~", ".bak"];
+const BACKUP_SUFFIXES: [&str; 4] = ["~", ".bak", ".old", ".orig"];
 
 pub(super) struct Draft {
     folder: PathBuf,
@@ -79,8 +79,10 @@ impl Draft {
     /// What an editor has saved beside the draft, except backups. Its exit status tells nothing
     /// about these files: `xterm -e vim` succeeds when its window is closed.
     pub(super) fn unsaved_work(&self) -> Vec<PathBuf> {
+        // An editor that died while it saved may have left the only copy as a backup.
+        let backups = if self.path().exists() { &BACKUP_SUFFIXES[..] } else { &[] };
         let is_work = |name: &str| {
-            !OWN_FILES.contains(&name) && !BACKUP_SUFFIXES.iter().any(|end| name.ends_with(end))
+            !OWN_FILES.contains(&name) && !backups.iter().any(|end| name.ends_with(end))
         };
         let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
         let work = entries.filter(|entry| is_work(&entry.file_name().to_string_lossy()));

@@ -95,7 +95,8 @@ fn neither_recovered_work_nor_a_forced_edit_undoes_another_change() -> Result<()
     cluster.cli(1, &["instance", "set", INSTANCE, "director.ds1.priority=170"])?;
     let draft = cluster.member_cli(0).data_dir.join("draft/cluster.toml");
     fs::rename(&draft, draft.with_extension("bak")).expect("a draft");
-    assert_has(&edit_with(&cluster, 0, "", "mv $1.save $1"), &["has left work in", "exit 1"]);
+    let said = edit_with(&cluster, 0, "", "mv $1.save $1");
+    assert_has(&said, &["has left work in", "cluster.bak", "cluster.toml.save", "exit 1"]);
     fs::rename(draft.with_extension("bak"), &draft).expect("a draft");
     for script in ["true", "echo '# saved' >>$1"] {
         let said = edit_with(&cluster, 0, "--dry-run", script);
