@@ -57,9 +57,9 @@ fn reload(guest: &mut Guest) -> Result<()> {
     guest.append(FILE, "mistyped_key = 1\n")?;
     guest.show("! systemctl reload leasehold")?;
     guest.wait_for("journalctl -o cat -t leasehold", "the file is invalid and not applied")?;
-    // A misplaced word may be a password, so only a command shows it.
+    // A misplaced word may be a password, so only a terminal or a pipe gets it.
     guest.show("! journalctl -o cat -t leasehold | grep mistyped_key")?;
-    guest.expect("! leasehold reload 2>&1", "mistyped_key")?;
+    guest.expect("leasehold reload 2>&1 | cat", "mistyped_key")?;
     guest.show(&format!("systemctl is-active leasehold; cp valid.toml {FILE}"))?;
     ensure!(guest.run("leasehold history")? == history, "a needless reload made a revision");
     Ok(())
