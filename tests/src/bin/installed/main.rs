@@ -289,7 +289,7 @@ fn rpm(site: &mut GuestWithPeers) -> Result<()> {
         site.show("dpkg --remove leasehold; sysctl net.ipv4.conf.all.arp_ignore=0")?;
         // rpm's database does not know Debian's /bin/sh.
         site.expect("rpm --install --nodeps new.rpm; sysctl net.ipv4.conf.all.arp_ignore", "= 1")?;
-        site.expect("man leasehold.toml | grep -m 1 virtual_router_id || true", "instance.NAME")?;
+        site.expect("man leasehold.toml | grep virtual_router_id", "instance.NAME")?;
         site.show("systemctl unmask leasehold; systemctl enable --now leasehold").map(drop)
     })?;
     site.judge("upgrade of the RPM", TTL / 2, |site, observer| {
