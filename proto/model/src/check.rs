@@ -37,6 +37,10 @@ pub struct Check {
     /// Log every failure, not only those that change the server's state.
     #[serde(default, skip_serializing_if = "is_default")]
     pub log_all_failures: bool,
+    /// A probe repeats its first packet from further sockets, so that lost packets do not fail it.
+    /// Only a [`PoolCheck`](crate::PoolCheck) sets this, so it is never stored.
+    #[serde(skip)]
+    pub overlaps_attempts: bool,
 }
 
 impl Check {
@@ -61,6 +65,7 @@ impl Check {
             rise: 1,
             alpha: false,
             log_all_failures: false,
+            overlaps_attempts: false,
         }
     }
 }

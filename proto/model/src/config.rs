@@ -91,6 +91,9 @@ pub struct Global {
     /// Whether a new holder tickles the former holder's clients. Default: true.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub tickle: Option<bool>,
+    /// Whether the holder may switch on the IPVS sysctl of this name. Default: true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expire_nodest_conn: Option<bool>,
     /// VIPs behind the BPF fence get a lifetime that needs no renewal.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub long_vip_lifetime: bool,

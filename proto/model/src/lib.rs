@@ -22,6 +22,7 @@ mod notify;
 mod overriding;
 mod own_real_servers;
 pub mod pairs;
+mod pool_check;
 mod port_set;
 mod report_format;
 mod route;
@@ -59,6 +60,7 @@ pub use load::{Dataplane, LvsTimeouts, SyncDaemon};
 pub use member::{Down, ForeignRouter, MemberReport, OtherClusters, Role};
 pub use notify::{Alerts, Notify, SmtpServer, SmtpTls};
 pub use overriding::{Override, Overrides, RealName, overridden_since};
+pub use pool_check::{FIRST_ANSWER_MS, PoolCheck};
 pub use port_set::{PortRange, PortSet};
 pub use route::{Network, Route, RouteKind, Rule};
 pub use secret::SecretUrl;
@@ -73,9 +75,9 @@ pub use track::{
 pub use tracked_item::{ItemKind, ItemResult, TrackedItem};
 pub use verdict::HealthVerdict;
 pub use virtual_server::{
-    Damping, Family, Forward, Fwmark, GroupEntry, Persistence, Protocol, RealServer, Scheduler,
-    SchedulerFlags, Script, ServerKey, Service, SorryServer, Tunnel, TunnelChecksum, TunnelKind,
-    VirtualServer, VirtualServerGroup,
+    Damping, EndConnections, Family, Forward, Fwmark, GroupEntry, Persistence, Protocol,
+    RealServer, Scheduler, SchedulerFlags, Script, ServerKey, Service, SorryServer, Tunnel,
+    TunnelChecksum, TunnelKind, VirtualServer, VirtualServerGroup,
 };
 pub use vrrp::{Adverts, ForeignMaster, Garp, OWNER, Vmac, VrrpVersion};
 pub use zoned::{Zoned, zone_of};

@@ -7,6 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::check::Check;
 use crate::config::is_default;
+use crate::pool_check::PoolCheck;
 use crate::port_set::PortRange;
 use crate::sorted::Keyed;
 
@@ -45,6 +46,11 @@ pub struct VirtualServer {
     pub ops: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub persistence: Option<Persistence>,
+    /// The check of all real servers, beside any checks of their own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub check: Option<Box<PoolCheck>>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub end_connections: EndConnections,
     /// The default `Host` header of HTTP checks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub virtualhost: Option<String>,
@@ -54,7 +60,7 @@ pub struct VirtualServer {
     /// Also run `notify_down` and `quorum_down` when a director stops serving the virtual server.
     #[serde(default, skip_serializing_if = "is_default")]
     pub omega: bool,
-    /// A real server that fails keeps its entry, with weight 0.
+    /// A real server that fails keeps its entry even where weight 0 does not keep clients away.
     #[serde(default, skip_serializing_if = "is_default")]
     pub inhibit_on_failure: bool,
     /// The total weight of healthy real servers that the service needs; 1 or more.
@@ -83,6 +89,19 @@ pub struct VirtualServer {
     /// order.
     #[serde(rename = "real_server", deserialize_with = "exact")]
     pub real_servers: Vec<RealServer>,
+}
+
+/// When the holder ends the open connections of a real server, and tells their clients.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EndConnections {
+    /// When its host answers neither checks nor pings. A service that has only UDP moves its flows
+    /// as soon as the server has weight 0.
+    #[default]
+    WhenDead,
+    /// As soon as it fails a check or is disabled.
+    WhenDown,
+    Never,
 }
 
 /// Flap damping: keeps a real server down if it fails too often.
@@ -410,6 +429,8 @@ impl VirtualServer {
             flags: SchedulerFlags::default(),
             ops: false,
             persistence: None,
+            check: None,
+            end_connections: EndConnections::default(),
             virtualhost: None,
             alpha: false,
             omega: false,

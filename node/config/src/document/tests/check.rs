@@ -114,6 +114,7 @@ pub(super) fn any_check() -> impl Strategy<Value = Check> {
             rise: rest.0,
             alpha: rest.1,
             log_all_failures: rest.2,
+            overlaps_attempts: false,
         },
     )
 }

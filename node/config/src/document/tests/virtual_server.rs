@@ -127,6 +127,8 @@ fn any_server() -> impl Strategy<Value = VirtualServer> {
                 quorum_up: quorum.2.map(Box::new),
                 quorum_down: quorum.3.map(Box::new),
                 ha_suspend: health.0,
+                check: None,
+                end_connections: Default::default(),
                 smtp_alert: health.1,
                 damping: health.2,
                 sorry_server,

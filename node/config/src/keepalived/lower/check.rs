@@ -198,6 +198,7 @@ impl Lower<'_> {
             delay_before_retry_ms: or(times.delay_before_retry_ms, defaults.delay_before_retry_ms),
             warmup_ms: times.warmup_ms.map(|warmup| warmup.value),
             log_all_failures: log_all_failures.unwrap_or(inherited.draft.log_all_failures),
+            overlaps_attempts: false,
             ..defaults
         };
         Some(LoweredCheck { check, alpha, at: statement.keyword.at, places })

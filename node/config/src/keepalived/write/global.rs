@@ -38,6 +38,7 @@ impl Writer<'_> {
             drain_timeout_ms,
             tickle,
             // keepalived's addresses are permanent anyway.
+            expire_nodest_conn: _,
             long_vip_lifetime: _,
         } = global;
         if let Some(id) = router_id.get(self.director) {
