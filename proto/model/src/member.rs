@@ -59,6 +59,9 @@ pub struct Down {
     /// The number of failed real servers that did not fit in `named`.
     #[serde(default)]
     pub unnamed: u32,
+    /// The director has just started, and counts some real servers as up without a result.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_incomplete: bool,
 }
 
 impl Down {

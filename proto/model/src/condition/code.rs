@@ -209,6 +209,9 @@ codes! {
     NatUnanswered, "nat_unanswered", Warning, [],
         "check that the holder's firewall forwards the traffic, and that the real servers reply \
          through the holder; if they do not, as on the clients' network, set source_nat";
+    RealServerLacksVip, "real_server_lacks_vip", Warning, [],
+        "run `leasehold realserver up --persist` with that VIP on the real server, and check its \
+         firewall";
     ConntrackFull, "conntrack_full", Warning, [],
         "raise net.netfilter.nf_conntrack_max, or shorten the timeouts";
     Flapping, "flapping", Notice, [],

@@ -160,7 +160,7 @@ fn summary(
         let why = why(&name).unwrap_or_else(|| UNPROVEN.to_owned());
         (name, short(why))
     });
-    Down { named: Arc::new(named.collect()), unnamed: count }
+    Down { named: Arc::new(named.collect()), unnamed: count, ..Down::default() }
 }
 
 /// Returns the first line of `why`, truncated to `Down::REASON_MAX` bytes.

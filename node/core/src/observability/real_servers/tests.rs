@@ -46,7 +46,7 @@ fn site() -> Config {
 
 fn down(names: &[&RealName], unnamed: u32) -> Option<Down> {
     let named = names.iter().map(|name| ((*name).clone(), "no route".to_owned())).collect();
-    Some(Down { named: Arc::new(named), unnamed })
+    Some(Down { named: Arc::new(named), unnamed, ..Down::default() })
 }
 
 fn explained(config: &Config, reports: &[(&'static str, Option<Down>)]) -> String {

@@ -107,7 +107,7 @@ fn failures_of_other_real_servers_do_not_block_that_handover() {
             address: ([10, 0, 0, 1], *port).into(),
         };
         let named = ports.iter().map(|port| (name(port), String::new())).collect();
-        Some(Down { named: std::sync::Arc::new(named), unnamed: 0 })
+        Some(Down { named: std::sync::Arc::new(named), ..Down::default() })
     };
     let mut world = serving();
     sees_down(&mut world, 1, 1);

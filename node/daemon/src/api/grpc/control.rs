@@ -8,16 +8,17 @@ use leasehold_proto::control::change_member_request::Change;
 use leasehold_proto::control::control_server::Control;
 use leasehold_proto::control::{
     AlertResult, ApplyRequest, ApplyResponse, ChangeMemberRequest, CompareClusterFileRequest,
-    CompareClusterFileResponse, ConfirmRequest, CreateTokenRequest, CreateTokenResponse, Done,
-    DrainRequest, EditRequest, EventsRequest, ExplainRequest, ExplainResponse, ExportRequest,
-    ExportResponse, HistoryRequest, HistoryResponse, HostReportRequest, HostReportResponse,
-    InspectHostRequest, InspectHostResponse, KernelTableRequest, KernelTableResponse,
-    ListCredentialsRequest, ListCredentialsResponse, MigrateRequest, MigrateResponse, MoveRequest,
-    OutlookRequest, OutlookResponse, OverrideRealServerRequest, OverruleRequest, PauseRequest,
-    PreflightRequest, PreflightResponse, RegisterCertificateRequest, ReloadRequest,
-    RevokeCertificateRequest, RevokeTokenRequest, RollbackRequest, SendAlertRequest,
-    SetQuorumRequest, SetTimingRequest, SilenceRequest, StatusRequest, StatusResponse,
-    SurveyRequest, SurveyResponse, TestAlertsRequest, TestAlertsResponse, WatchRequest,
+    CompareClusterFileResponse, ConfirmRequest, CountConnectionsRequest, CountConnectionsResponse,
+    CreateTokenRequest, CreateTokenResponse, Done, DrainRequest, EditRequest, EventsRequest,
+    ExplainRequest, ExplainResponse, ExportRequest, ExportResponse, HistoryRequest,
+    HistoryResponse, HostReportRequest, HostReportResponse, InspectHostRequest,
+    InspectHostResponse, KernelTableRequest, KernelTableResponse, ListCredentialsRequest,
+    ListCredentialsResponse, MigrateRequest, MigrateResponse, MoveRequest, OutlookRequest,
+    OutlookResponse, OverrideRealServerRequest, OverruleRequest, PauseRequest, PreflightRequest,
+    PreflightResponse, RegisterCertificateRequest, ReloadRequest, RevokeCertificateRequest,
+    RevokeTokenRequest, RollbackRequest, SendAlertRequest, SetQuorumRequest, SetTimingRequest,
+    SilenceRequest, StatusRequest, StatusResponse, SurveyRequest, SurveyResponse,
+    TestAlertsRequest, TestAlertsResponse, WatchRequest,
 };
 use leasehold_raft::identity::{Caller, Identity};
 use leasehold_raft::node::RaftNode;
@@ -56,6 +57,13 @@ impl Control for ControlService {
 
     async fn kernel_table(&self, _: Request<KernelTableRequest>) -> Reply<KernelTableResponse> {
         self.read_kernel_table().await
+    }
+
+    async fn count_connections(
+        &self,
+        request: Request<CountConnectionsRequest>,
+    ) -> Reply<CountConnectionsResponse> {
+        self.count_open_connections(request.into_inner()).await.map(Response::new)
     }
 
     async fn host_report(&self, _: Request<HostReportRequest>) -> Reply<HostReportResponse> {

@@ -55,7 +55,7 @@ impl LeaderWithDirectors {
             address: "10.9.0.1:80".parse().unwrap(),
         };
         let named = Arc::new(vip.map(|vip| (name(vip), node.to_string())).into_iter().collect());
-        self.director(node).report.down = Some(Down { named, unnamed: 0 });
+        self.director(node).report.down = Some(Down { named, ..Down::default() });
     }
 }
 

@@ -1,6 +1,7 @@
 //! The maintenance calls. None of them changes the configuration.
 
 mod attachment;
+mod connections;
 pub(super) mod overrides;
 mod overrule;
 mod pause;

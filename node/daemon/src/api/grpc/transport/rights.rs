@@ -23,8 +23,8 @@ pub(super) struct RoleCheck<S> {
 /// The role that `call` needs. Calls that are not listed need `administer`, the safe default.
 fn needed(call: &str) -> Rights {
     match call {
-        "Status" | "KernelTable" | "Explain" | "Events" | "FailoverPreview" | "Outlook"
-        | "History" | "Watch" => Rights::View,
+        "Status" | "KernelTable" | "CountConnections" | "Explain" | "Events"
+        | "FailoverPreview" | "Outlook" | "History" | "Watch" => Rights::View,
         "Move"
         | "Drain"
         | "OverrideRealServer"

@@ -1,0 +1,100 @@
+//! Handles `CountConnections`, by which `leasehold rs drain --wait` sees a real server's connections end.
+
+use std::collections::BTreeSet;
+
+use futures::future::try_join_all;
+use leasehold_dataplane::service::Key;
+use leasehold_model::{NodeId, RealName, RealServer, VirtualServer};
+use leasehold_node_config::servers;
+use leasehold_proto::control::{CountConnectionsRequest, CountConnectionsResponse};
+use leasehold_raft::state::State;
+use tonic::{Code, Status};
+
+use crate::api::grpc::control::ControlService;
+use crate::api::status::virtual_servers::load;
+
+type Count = Result<CountConnectionsResponse, Status>;
+
+impl ControlService {
+    pub(crate) async fn count_open_connections(&self, request: CountConnectionsRequest) -> Count {
+        let state = self.state();
+        let name = servers::find(&state.config, &request.virtual_server, &request.real_server)
+            .map_err(|why| Status::not_found(why.to_string()))?;
+        let Some((server, real)) = state.config.real_server(&name) else {
+            return Err(Status::not_found(format!("{name} is not configured")));
+        };
+        if request.only_here {
+            return self.count_here(&state, server, real).await;
+        }
+        let holders = holders(&state, server).ok_or_else(|| {
+            let why = format!("{} has no holder; see `leasehold status`", server.name());
+            Status::unavailable(why)
+        })?;
+        let request = CountConnectionsRequest { only_here: true, ..request };
+        let counts = holders.into_iter().map(async |node| match node == self.view.node {
+            true => self.count_here(&state, server, real).await,
+            false => self.count_on(&state, node, request.clone()).await,
+        });
+        let counts = try_join_all(counts).await?;
+        Ok(CountConnectionsResponse {
+            open: counts.iter().map(|count| count.open).sum(),
+            is_in_service: counts.iter().any(|count| count.is_in_service),
+        })
+    }
+
+    async fn count_here(&self, state: &State, server: &VirtualServer, real: &RealServer) -> Count {
+        let matches = state.config.service_matches(server);
+        let keys = Vec::from_iter(matches.into_iter().map(|found| Key::new(found, server)));
+        let load = load(&keys, server.destination(real.address), &self.view.loads.borrow());
+        let overridden = state.overrides.get(&RealName::new(server, real.address));
+        Ok(CountConnectionsResponse {
+            open: load.map_or(0, |load| load.active.into()),
+            is_in_service: !real.is_out_of_service(overridden),
+        })
+    }
+
+    async fn count_on(
+        &self,
+        state: &State,
+        node: NodeId,
+        request: CountConnectionsRequest,
+    ) -> Count {
+        let name = state.name_of(node);
+        let unreachable = || Status::unavailable(format!("the holder {name} is unreachable"));
+        let member = state.members.get(&node).ok_or_else(unreachable)?;
+        let mut holder =
+            self.peers.connect(node, &member.address).await.map_err(|_| unreachable())?;
+        match holder.count_connections(request).await {
+            Ok(count) => Ok(count.into_inner()),
+            // An earlier version refuses a witness any call that it does not know.
+            Err(status)
+                if [Code::Unimplemented, Code::PermissionDenied].contains(&status.code()) =>
+            {
+                Err(Status::failed_precondition(format!(
+                    "the holder {name} runs an earlier version, which can't count open \
+                     connections; watch `leasehold rs list` there"
+                )))
+            }
+            Err(status) => {
+                Err(Status::unavailable(format!("the holder {name}: {}", status.message())))
+            }
+        }
+    }
+}
+
+/// The directors that serve `server`. `None` if one of its instances has no holder: its connections
+/// may then be on their way to the next holder.
+fn holders(state: &State, server: &VirtualServer) -> Option<BTreeSet<NodeId>> {
+    let index = state.config.vip_index();
+    let mut holders = BTreeSet::new();
+    for home in index.of_server(server).into_iter().filter_map(|(_, instance)| instance) {
+        let shares = state.shares.get(home).into_iter().flat_map(|shares| shares.values());
+        let groups = shares.chain(state.groups.get(home));
+        let found = Vec::from_iter(groups.filter_map(|group| state.leases.get(group)?.holder));
+        if found.is_empty() {
+            return None;
+        }
+        holders.extend(found);
+    }
+    Some(holders)
+}
