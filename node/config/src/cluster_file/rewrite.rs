@@ -4,6 +4,7 @@
 //! stated defaults do not count as differences from the *target*.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
 use toml_edit::{Array, DocumentMut, Item, RawString, TableLike, TomlError, Value};
 
@@ -177,8 +178,13 @@ fn set_elements(list: &mut Item, elements: Vec<(Option<usize>, Item)>) {
         return;
     };
     let (gaps, length) = (gaps(array), array.len());
+    let has_short_forms = array.iter().any(Value::is_str);
     array.clear();
-    items.into_iter().flat_map(Item::into_value).for_each(|value| array.push_formatted(value));
+    for value in items.into_iter().flat_map(Item::into_value) {
+        let short = real_server_address(&value)
+            .filter(|_| has_short_forms && origins.get(array.len()) == Some(&None));
+        array.push_formatted(short.unwrap_or(value));
+    }
     if origins.iter().copied().eq((0..length).map(Some)) {
         return;
     }
@@ -195,6 +201,13 @@ fn set_elements(list: &mut Item, elements: Vec<(Option<usize>, Item)>) {
     }
     array.set_trailing_comma(true);
     array.set_trailing(format!("{comment}\n{}", halves(length).1));
+}
+
+/// The short form of a real server that has no other setting than its address.
+fn real_server_address(value: &Value) -> Option<Value> {
+    let table = value.as_inline_table().filter(|table| table.len() == 1)?;
+    let address = table.get("address")?.as_str()?;
+    address.parse::<SocketAddr>().is_ok().then(|| address.into())
 }
 
 /// The blanks and comments before each element, and after the last.

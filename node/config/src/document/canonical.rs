@@ -3,8 +3,8 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use leasehold_model::{
-    Alerts, Check, CheckKind, Family, Fwmark, Global, Instance, Protocol, Route, Scheduler,
-    Service, SmtpHost, Source, TrackScript, Url, VirtualServer, VrrpVersion, Weight,
+    Alerts, Check, CheckKind, Family, Fwmark, Global, Instance, PoolCheck, Protocol, Route,
+    Scheduler, Service, SmtpHost, Source, TrackScript, Url, VirtualServer, VrrpVersion, Weight,
 };
 
 use super::checks::{self, Kind};
@@ -30,6 +30,9 @@ pub(crate) fn virtual_server(server: &mut VirtualServer) {
     if let Some(sorry) = &mut server.sorry_server {
         sorry.lb_kind = sorry.lb_kind.filter(|own| *own != kind);
     }
+    if let Some(check) = &mut server.check {
+        pool_check(check);
+    }
     for real in &mut server.real_servers {
         real.lb_kind = real.lb_kind.filter(|own| *own != kind);
         real.alpha &= !alpha;
@@ -41,6 +44,15 @@ pub(crate) fn virtual_server(server: &mut VirtualServer) {
         for checker in &mut real.checks {
             check(checker, real.address, alpha || real.alpha, host);
         }
+    }
+}
+
+/// Keeps a `virtualhost` that equals the virtual server's, since it also overrides a real server's.
+fn pool_check(check: &mut PoolCheck) {
+    if let CheckKind::Http(http) = &mut check.kind {
+        http.urls.iter_mut().for_each(|page| url(page, None));
+    } else if let CheckKind::Dns(dns) = &mut check.kind {
+        dns.name = checks::domain(&dns.name);
     }
 }
 
@@ -111,6 +123,7 @@ pub(crate) fn track_script(script: &mut TrackScript) {
 
 pub(crate) fn global(global: &mut Global) {
     global.vrrp_version = global.vrrp_version.filter(|version| *version != VrrpVersion::V2);
+    global.expire_nodest_conn.take_if(|is_allowed| *is_allowed);
     let timeout = &mut global.alerts.smtp_connect_timeout_ms;
     *timeout = timeout.filter(|timeout| *timeout != DEFAULT_SMTP_TIMEOUT_MS);
     global.alerts.notify_timeout_ms.take_if(|timeout| *timeout == Alerts::NOTIFY_TIMEOUT_MS);

@@ -21,6 +21,20 @@ const REPLACED: [(&str, &str, &str); 10] = [
     ("group", "members", "did you mean members?"),
 ];
 
+/// The keys of a real server's check that a virtual server's check has in another form.
+const REPLACED_IN_POOL_CHECK: [(&str, &str); 10] = [
+    ("delay_loop", "interval_ms"),
+    ("delay_loop_ms", "interval_ms"),
+    ("delay_before_retry", "interval_ms"),
+    ("delay_before_retry_ms", "interval_ms"),
+    ("connect_timeout", "timeout_ms"),
+    ("connect_timeout_ms", "timeout_ms"),
+    ("connect", "port"),
+    ("connect_port", "port"),
+    ("retry", "fall"),
+    ("url", "path"),
+];
+
 /// The suffix of each unit of time, its name, and how many make a second.
 const UNITS: [(&str, &str, f64); 3] =
     [("_s", "seconds", 1.0), ("_ms", "milliseconds", 1e3), ("_us", "microseconds", 1e6)];
@@ -30,6 +44,9 @@ pub(super) fn for_unknown_key(table: &Table, name: &str, value: &DeValue<'_>) ->
     let replaced = REPLACED.iter().find(|(old, key, _)| *old == name && table.key(key).is_some());
     if let Some((.., hint)) = replaced {
         return (*hint).to_owned();
+    }
+    if let Some(hint) = for_pool_check(table, name, value) {
+        return hint;
     }
     if let Some((path, key)) = find(table, name) {
         let hint = suggest(name, key.name, value);
@@ -49,6 +66,26 @@ pub(super) fn for_unknown_key(table: &Table, name: &str, value: &DeValue<'_>) ->
         }
         Some(_) | None => format!("valid settings: {}", table.names().join(", ")),
     }
+}
+
+/// The hint for a check's key, if `table` is a virtual server or its check.
+fn for_pool_check(table: &Table, name: &str, value: &DeValue<'_>) -> Option<String> {
+    let is_pool_check = |table: &Table| table.key("type").is_some() && table.key("fall").is_some();
+    let replaced = REPLACED_IN_POOL_CHECK.iter().find(|(old, _)| *old == name);
+    let key = replaced.map_or(name, |(_, key)| key);
+    if is_pool_check(table) {
+        return match name {
+            "tls" => Some("write type = \"https\", with any TLS settings beside it".to_owned()),
+            _ => table.key(key).map(|key| suggest(name, key.name, value)),
+        };
+    }
+    let check = table.key("check")?.shape.table().filter(|check| is_pool_check(check))?;
+    // These keys could as well be meant for the virtual server itself.
+    let is_ambiguous = ["type", "name", "port"].contains(&name);
+    check.key(key).filter(|_| !is_ambiguous).map(|_| match key == name {
+        true => "it belongs inside check".to_owned(),
+        false => format!("it belongs inside check; {}", suggest(name, key, value)),
+    })
 }
 
 /// The key of this or an inner table that `name` stands for, and the dotted path before it.

@@ -52,7 +52,8 @@ fn rows(
     let mut all = Vec::new();
     for key in &table.keys {
         let name = format!("{prefix}{}", key.name);
-        let item = if let Shape::List(item) = shape { &**item } else { shape };
+        let item =
+            if let Shape::List(item) | Shape::Either(_, item) = shape { &**item } else { shape };
         if let Shape::Variants { each, .. } = item {
             all.extend(variant_rows(&name, key, each));
         } else {

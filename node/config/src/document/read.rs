@@ -156,7 +156,7 @@ impl At<'_> {
         self.mistyped_with_hint(wanted, "")
     }
 
-    fn mistyped_with_hint<V>(&self, wanted: &str, hint: &str) -> Option<V> {
+    pub(super) fn mistyped_with_hint<V>(&self, wanted: &str, hint: &str) -> Option<V> {
         let name = match self.parent {
             Some(list) if self.name.parse::<usize>().is_ok() => format!("an item of {}", list.name),
             Some(_) | None => self.name.to_owned(),

@@ -67,13 +67,24 @@ pub(super) fn aliases(table: &Table) -> Vec<Alias> {
     all
 }
 
-/// A hint for a keyword that belongs to another command.
+/// A hint for a keyword that belongs to another command, or to a check.
 pub(super) fn other_command_hint(noun: Noun, word: &str) -> Option<&'static str> {
     match (noun, word) {
-        (
-            Noun::VirtualServer,
-            "delay_loop" | "retry" | "delay_before_retry" | "warmup" | "connect_timeout" | "check",
-        ) => Some("this is a setting of a real server's checks; use `leasehold rs set VS RS ...`"),
+        (Noun::VirtualServer, "delay_loop" | "delay_loop_ms" | "interval_ms") => Some(
+            "use check.interval_ms=MILLISECONDS for the virtual server's check, or \
+                 `leasehold rs set VS RS ...` for a real server's",
+        ),
+        (Noun::VirtualServer, "connect_timeout" | "connect_timeout_ms" | "timeout_ms") => Some(
+            "use check.timeout_ms=MILLISECONDS for the virtual server's check, or \
+                 `leasehold rs set VS RS ...` for a real server's",
+        ),
+        (Noun::VirtualServer, "retry") => Some(
+            "use check.fall=FAILURES for the virtual server's check, or \
+                 `leasehold rs set VS RS ...` for a real server's",
+        ),
+        (Noun::VirtualServer, "delay_before_retry" | "warmup") => {
+            Some("this is a setting of a real server's checks; use `leasehold rs set VS RS ...`")
+        }
         (Noun::VirtualServer, "weight" | "uthreshold" | "lthreshold") => {
             Some("this is a setting of a real server; use `leasehold rs set VS RS ...`")
         }

@@ -325,9 +325,10 @@ fn table_of<'n>(
         let argument_index = node.argument_index;
         let before = std::mem::replace(&mut node.value, Value::Boolean(true));
         let mut now = match (&table.short, before) {
-            (Short::Value(own) | Short::ValueOrEmpty(own), before @ Value::Text(_)) => {
-                Node::of(own, before)
-            }
+            (
+                Short::Value(own) | Short::ValueOrEmpty(own) | Short::Identity(own),
+                before @ Value::Text(_),
+            ) => Node::of(own, before),
             (Short::Weight, before @ Value::Number(_)) => Node::of("weight", before),
             (Short::Forward, Value::Text(kind)) if kind != "TUN" && argument_index.is_some() => {
                 return Err(format!("{kind} does not use a tunnel; tunnel settings require TUN"));

@@ -80,6 +80,7 @@ fn parse_table(table: &Table, text: &str) -> Result<Node, String> {
                 table.noun
             ))
         }
+        Short::Value("type") => Ok(Node::text(&check_type(text))),
         Short::Value(_) | Short::ValueOrEmpty(_) => Ok(plain(text)),
         Short::Boolean => Ok(boolean(text)),
         Short::Forward => Ok(Node::text(&text.to_uppercase())),
@@ -92,14 +93,18 @@ fn parse_table(table: &Table, text: &str) -> Result<Node, String> {
 
 /// Makes a check from its type, such as `tcp` or keepalived's `TCP_CHECK`.
 fn check(text: &str) -> Node {
-    let word = text.to_lowercase();
-    if word == "ssl_get" {
+    if text.eq_ignore_ascii_case("ssl_get") {
         let mut node = Node::of("type", Value::Text("http".to_owned()));
         put(&mut node, "tls", Value::Boolean(true));
         return node;
     }
+    Node::of("type", Value::Text(check_type(text)))
+}
+
+fn check_type(text: &str) -> String {
+    let word = text.to_lowercase();
     let known = alias::CHECKS.iter().find(|(theirs, _)| *theirs == word);
-    Node::of("type", Value::Text(known.map_or(word, |(_, ours)| (*ours).to_owned())))
+    known.map_or(word, |(_, ours)| (*ours).to_owned())
 }
 
 fn put(node: &mut Node, name: &str, value: Value) {

@@ -23,6 +23,10 @@ auth_hmac.keys = [{ id = 1, value = "S3hmac" }]
 notify = "/bin/alert S3short"
 director.ds1.notify = { command = "/bin/alert S3long", user = "ops" }
 [[virtual_server]]
+check = { type = "https", path = "/ready?S3pool", virtualhost = "S3host" }
+real_server = ["192.0.2.8:80"]
+[[virtual_server]]
+check = "ping"
 lb_algo = "rr"
 [[virtual_server.real_server]]
 address = "192.0.2.9:80"
@@ -34,7 +38,8 @@ fn a_document_loses_its_secrets_and_keeps_the_rest() {
     let shown = Redactor::default().document(FILE).unwrap();
     assert!(!shown.contains("S3") && !shown.contains("987654"), "{shown}");
     let kept = "192.0.2.1 HOME PGPASSWORD= /bin/curl http://127.0.0.1:80 eth0 150 192.0.2.100/24 \
-                auth_pas /bin/alert \"ops\" \"rr\" 192.0.2.9:80 \"udp\" /up";
+                auth_pas /bin/alert \"ops\" \"rr\" 192.0.2.9:80 \"udp\" /up \
+                \"https\" /ready 192.0.2.8:80 \"ping\"";
     for word in kept.split(' ') {
         assert!(shown.contains(word), "{word} is missing from {shown}");
     }

@@ -18,7 +18,7 @@ fn each_habit_gets_its_own_hint() {
         ("script.a", "timeout = '2s'", "timeout_ms? It is in milliseconds"),
         ("script.a", "intervl_ms = 2", "did you mean interval_ms?"),
         ("global", "smtp_server = 'relay'", "inside alerts"),
-        ("[virtual_server]", "delay_loop = 6", "inside real_server.check; delay_loop_ms"),
+        ("[virtual_server]", "delay_loop = 6", "inside check; interval_ms"),
         ("vrrp_instance.a", "", "[instance.NAME]"),
     ] {
         let (_, diagnostics) = parse_toml("a.toml", &format!("[{section}]\n{line}"));

@@ -98,3 +98,17 @@ fn unrelated_configurations_are_merged() {
         }
     }
 }
+
+#[test]
+fn real_servers_that_are_addresses_stay_short() {
+    let long = r#"[{ address = "10.1.0.2:443" }, { address = "10.1.0.1:443", weight = 2 }]"#;
+    let before = FILE.replace(long, r#"["10.1.0.2:443", "10.1.0.1:443"]"#);
+    for reals in [
+        r#"["10.1.0.2:443", "10.1.0.1:443", "10.1.0.3:443"]"#,
+        r#"["10.1.0.1:443"]"#,
+        r#"["10.1.0.2:443", { address = "10.1.0.1:443", weight = 2 }]"#,
+    ] {
+        let after = FILE.replace(long, reals);
+        assert_eq!(rewrite(&before, &export(&after), &[]).unwrap(), after);
+    }
+}

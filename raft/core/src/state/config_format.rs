@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 
 use leasehold_model::{
-    Change, CheckKind, Config, Global, Instance, RealServer, ServiceMatch, SyncGroup, Vip,
-    VirtualServer,
+    Change, CheckKind, Config, EndConnections, Global, Instance, RealServer, ServiceMatch,
+    SyncGroup, Vip, VirtualServer,
 };
 
-use super::format::{ALERTS, CHANGES, FIRST, SHARED, SUBJECTS};
+use super::format::{ALERTS, CHANGES, FIRST, POOL_CHECKS, SHARED, SUBJECTS};
 
 /// The first format with endpoints, roles, tracking per director, client certificates for checks,
 /// `retry_notify_master`, `auth_hmac`, `source_nat` and port sets.
@@ -20,6 +20,8 @@ const NEVER_HOLDS: u8 = 9;
 
 pub(super) fn format_of_change(change: &Change) -> u8 {
     match change {
+        Change::Global(global) if global_needs_format_12(global) => POOL_CHECKS,
+        Change::Server(server) if server_needs_format_12(server) => POOL_CHECKS,
         Change::Global(global) if global_needs_format_11(global) => SUBJECTS,
         Change::Global(global) if global_needs_format_10(global) => ALERTS,
         Change::Global(global) if global_needs_format_9(global) => NEVER_HOLDS,
@@ -48,6 +50,19 @@ pub(super) fn format_of_change(change: &Change) -> u8 {
         | Change::RemoveServer(_)
         | Change::RealServers { .. } => CHANGES,
     }
+}
+
+pub(super) fn need_format_12(documents: &[&Config]) -> bool {
+    documents.iter().any(|config| global_needs_format_12(&config.global))
+        || any_server(documents, server_needs_format_12)
+}
+
+fn global_needs_format_12(global: &Global) -> bool {
+    global.expire_nodest_conn.is_some()
+}
+
+fn server_needs_format_12(server: &VirtualServer) -> bool {
+    server.check.is_some() || server.end_connections != EndConnections::default()
 }
 
 pub(super) fn needs_format_9(config: &Config) -> bool {
@@ -85,19 +100,21 @@ fn name_needs_format_9(name: &str) -> bool {
     name.len() > 64 || !name.chars().all(|c| c.is_ascii_alphanumeric() || "_-.:".contains(c))
 }
 
-pub(super) fn need_format_8(documents: &[&Config]) -> bool {
+fn any_server(documents: &[&Config], is_wanted: fn(&VirtualServer) -> bool) -> bool {
     // Revisions share most virtual servers, so look only at those that differ from the previous one.
     let empty = Config::default();
     documents.iter().zip([&&empty].into_iter().chain(documents)).any(|(config, previous)| {
-        let mut servers = config
-            .virtual_servers
-            .since(&previous.virtual_servers)
-            .filter_map(|difference| difference.after);
+        let differences = config.virtual_servers.since(&previous.virtual_servers);
+        differences.filter_map(|difference| difference.after).any(is_wanted)
+    })
+}
+
+pub(super) fn need_format_8(documents: &[&Config]) -> bool {
+    documents.iter().any(|config| {
         !config.endpoints.is_empty()
             || config.instances.values().any(instance_needs_format_8)
             || config.sync_groups.values().any(group_needs_format_8)
-            || servers.any(server_needs_format_8)
-    })
+    }) || any_server(documents, server_needs_format_8)
 }
 
 fn instance_needs_format_8(instance: &Instance) -> bool {
@@ -128,6 +145,9 @@ fn real_server_needs_format_8(real: &RealServer) -> bool {
 
 /// The earliest format that supports every setting in `config`.
 pub(super) fn format_of(config: &Config) -> u8 {
+    if need_format_12(&[config]) {
+        return POOL_CHECKS;
+    }
     if global_needs_format_11(&config.global) {
         return SUBJECTS;
     }

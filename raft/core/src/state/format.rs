@@ -8,7 +8,7 @@ use super::client_checks::has_unproven;
 use super::common_results::has_other_items;
 use super::config_format::{
     format_of, format_of_change, global_needs_format_10, global_needs_format_11, has_shared,
-    need_format_8, needs_format_9,
+    need_format_8, need_format_12, needs_format_9,
 };
 use super::{Command, Event, EventKind, JournalRecord, Member, State};
 use crate::lease::Timing;
@@ -35,8 +35,13 @@ use crate::lease::Timing;
 ///     alerts, migrations, spare votes, earlier predecessors, and outages that the new holder records;
 /// 11. [`Command::Withdraw`], [`Command::Work`], [`Command::LeftToKeepalived`], `cluster_name`,
 ///     the subjects of alerts, unproven directors, the verification of a switch from keepalived,
-///     failed notify scripts, and common results of other tracked items than scripts.
-pub const FORMAT: u8 = 11;
+///     failed notify scripts, and common results of other tracked items than scripts;
+/// 12. a virtual server's `check` and `end_connections`, and `expire_nodest_conn`.
+pub const FORMAT: u8 = 12;
+
+/// The first format with a virtual server's `check` and `end_connections`, and with
+/// `expire_nodest_conn`.
+pub(super) const POOL_CHECKS: u8 = 12;
 
 /// The first format with [`EventKind::NotifyFailed`].
 pub const NOTIFY_FAILURES: u8 = 11;
@@ -243,6 +248,9 @@ impl State {
         let draft = self.draft.iter().map(|draft| &*draft.config);
         let documents: Vec<_> =
             self.history.documents().chain(draft).chain([&*self.config]).collect();
+        if need_format_12(&documents) {
+            return POOL_CHECKS;
+        }
         if documents.iter().any(|config| global_needs_format_11(&config.global)) {
             return SUBJECTS;
         }

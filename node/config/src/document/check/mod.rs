@@ -9,6 +9,7 @@ mod endpoint;
 mod global;
 mod instance;
 mod notify;
+mod pool_check;
 mod port_set;
 mod real_server;
 mod routing;

@@ -161,7 +161,7 @@ impl Check {
                     "port {} has no effect: {name} keeps the port of each packet",
                     address.port()
                 ),
-                "use port 0 with a firewall mark; set the port of a check in `connect`",
+                "use port 0 with a firewall mark; give the virtual server's check a `port`",
             );
         }
         let different_port = matches.iter().find_map(|service| match service {

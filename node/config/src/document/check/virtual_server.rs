@@ -1,6 +1,6 @@
 //! Validates the settings of a single virtual server.
 
-use leasehold_model::{Config, Damping, Protocol, Scheduler, ServiceMatch, VirtualServer};
+use leasehold_model::{Config, Damping, Forward, Protocol, Scheduler, ServiceMatch, VirtualServer};
 
 use super::Check;
 use crate::document::MAX_LVS_TIMEOUT_S;
@@ -25,6 +25,9 @@ impl Check {
         if let Some(damping) = &server.damping {
             self.damping(damping);
         }
+        if let Some(pool_check) = &server.check {
+            self.at("check", |check| check.pool_check(server, pool_check));
+        }
         self.sorry_server(config, server, matches);
         self.real_servers(config, server, matches);
     }
@@ -45,16 +48,27 @@ impl Check {
     }
 
     fn one_packet(&mut self, server: &VirtualServer, matches: &[ServiceMatch]) {
-        if server.ops
-            && (server.source_nat || server.real_servers.iter().any(|real| real.source_nat))
-        {
+        if !server.ops {
+            return;
+        }
+        let reals = || server.real_servers.iter();
+        let is_udp = server.protocol == Protocol::Udp || !has_address(matches);
+        if server.source_nat || reals().any(|real| real.source_nat) {
             self.error_at(
                 "ops",
                 "ops can't be used with source_nat, which needs a connection for the replies",
                 "remove one of them",
             );
+        } else if is_udp
+            && reals().any(|real| real.lb_kind.unwrap_or(server.lb_kind) == Forward::Nat)
+        {
+            self.warn_at(
+                "ops",
+                "with ops and NAT, replies are not translated back, so clients ignore them",
+                "remove ops or use DR, unless the service sends no replies",
+            );
         }
-        if server.ops && server.protocol != Protocol::Udp && has_address(matches) {
+        if !is_udp {
             let message =
                 format!("ops requires UDP, but the protocol is {}", server.protocol.name());
             self.error_at("ops", message, "remove it, or make the protocol UDP");

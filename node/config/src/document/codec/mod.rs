@@ -94,9 +94,15 @@ impl<V: Value> Codec<V> {
     /// Sets the wording of the error for a wrong TOML type: "tls must be `wanted`, not a TOML
     /// float".
     pub(super) fn expecting(self, wanted: &'static str) -> Self {
+        self.expecting_with_hint(wanted, "")
+    }
+
+    pub(super) fn expecting_with_hint(self, wanted: &'static str, hint: &'static str) -> Self {
         let Self { shape, read, write, .. } = self;
         let toml_type = shape.toml_type();
-        let read = move |at: &At<'_>| if at.is(toml_type) { read(at) } else { at.mistyped(wanted) };
+        let read = move |at: &At<'_>| {
+            if at.is(toml_type) { read(at) } else { at.mistyped_with_hint(wanted, hint) }
+        };
         Self::new(shape, read, write)
     }
 

@@ -84,7 +84,7 @@ pub(crate) enum Short {
     /// `NAT`, `DR`, or `TUN` for an IPIP tunnel.
     Forward,
     /// The argument is the value of this one key: `check=tcp`. The key also identifies the table in
-    /// a list. Only commands have this form; the document does not.
+    /// a list. The document is never written in this form.
     Identity(&'static str),
     /// `10.0.0.1/24@eth0`, or keepalived's `10.0.0.1/24 dev eth0`.
     Vip,

@@ -261,10 +261,11 @@ pub(crate) struct Variant<T> {
 pub(crate) fn variants<T: Value>(
     noun: &'static str,
     tag: &'static str,
+    short: fn(&'static str) -> Short,
     word_of: fn(&T) -> &'static str,
     variants: impl IntoIterator<Item = Variant<T>>,
 ) -> Codec<T> {
-    let mut merged = Table { noun, keys: Vec::new(), short: Short::Identity(tag) };
+    let mut merged = Table { noun, keys: Vec::new(), short: short(tag) };
     let (mut each, mut codecs) = (Vec::new(), Vec::new());
     for Variant { word, noun, help, mut settings } in variants {
         let Codec { shape, usage, .. } = choice([(word, ())]).required();

@@ -37,9 +37,10 @@ pub(super) fn check() -> Codec<Check> {
                 kind!(Smtp, smtp()),
                 "Passes if the server sends its banner and accepts HELO and QUIT.",
             ),
-            Kind::Dns => {
-                (kind!(Dns, dns()), "Passes if a DNS query over UDP gets a reply without an error.")
-            }
+            Kind::Dns => (
+                kind!(Dns, dns(RecordType::default())),
+                "Passes if a DNS query over UDP gets a reply without an error.",
+            ),
             Kind::Udp => (
                 kind!(Udp, udp()),
                 "Passes if a datagram gets the expected reply or, without `reply`, no ICMP error.",
@@ -55,7 +56,7 @@ pub(super) fn check() -> Codec<Check> {
         };
         Variant { word: kind.word(), noun: kind.noun(), help, settings: common(kind, own) }
     });
-    variants("a check", "type", |check| Kind::of(&check.kind).word(), each)
+    variants("a check", "type", Short::Identity, |check| Kind::of(&check.kind).word(), each)
 }
 
 /// The settings of one kind of check, followed by the settings that all kinds share.
@@ -160,11 +161,11 @@ pub(super) fn tls() -> Settings<TlsCheck> {
 }
 
 fn url() -> Codec<Url> {
-    page(Some("/")).short_table("a url", Short::Identity("path"))
+    page(Some(text().required().alias("path"))).short_table("a url", Short::Identity("path"))
 }
 
-/// A request and its expected response. An endpoint has no `default_path`, since its URL has the path.
-pub(super) fn page(default_path: Option<&str>) -> Settings<Url> {
+/// A request and its expected response. An endpoint has no `path`, since its URL has the path.
+pub(super) fn page(path: Option<Codec<String>>) -> Settings<Url> {
     let hint = "expected 100 to 999, or a range such as \"200-299\"";
     let status = formatted("status code", hint, checks::status_codes, |(first, last)| {
         Some(if first == last { first.to_string() } else { format!("{first}-{last}") })
@@ -173,11 +174,13 @@ pub(super) fn page(default_path: Option<&str>) -> Settings<Url> {
     let hint = "expected \"md5:\" and 32 hexadecimal digits, as genhash prints them, or \
                 \"sha256:\" and 64 digits";
     let digest = formatted("digest", hint, hex::digest, |digest| Some(hex::write_digest(digest)));
-    let default_host =
-        default_path.map_or("the URL's", |_| "the real server's, or else the virtual server's");
-    settings! { Url { path: default_path.unwrap_or_default().to_owned(), ..Url::default() };
+    let (default_path, default_host) = match path {
+        Some(_) => ("/", "the real server's, or else the virtual server's"),
+        None => ("", "the URL's"),
+    };
+    settings! { Url { path: default_path.to_owned(), ..Url::default() };
         /// The path to request. It must begin with `/`.
-        path: default_path.map(|_| text().required().alias("path")),
+        path: path,
         /// The accepted status codes and ranges of codes, from 100 to 999.
         status_code: list(status).default_means("`[\"200-299\"]`").alias("status_code"),
         /// The Host header.
@@ -241,8 +244,8 @@ fn smtp() -> Settings<SmtpCheck> {
     })
 }
 
-fn dns() -> Settings<DnsCheck> {
-    settings! { DnsCheck { record: RecordType::default(), name: checks::DNS_NAME.to_owned() };
+pub(super) fn dns(record: RecordType) -> Settings<DnsCheck> {
+    settings! { DnsCheck { record, name: checks::DNS_NAME.to_owned() };
         /// The record type of the query.
         record: choice(checks::RECORDS),
         /// The domain name to query: at most 63 characters per label and 253 in total. `"."` is the

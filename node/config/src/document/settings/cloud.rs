@@ -40,7 +40,7 @@ pub(super) fn cloud() -> Codec<Box<Cloud>> {
             settings: provider!(Command, commands()),
         },
     ];
-    variants("cloud", "provider", |cloud| cloud.provider(), each)
+    variants("cloud", "provider", Short::Identity, |cloud| cloud.provider(), each)
 }
 
 fn aws() -> Settings<AwsSettings> {

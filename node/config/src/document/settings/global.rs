@@ -43,6 +43,9 @@ pub(super) fn global() -> Settings<Global> {
         ]),
         /// How long a real server keeps its connections after it is removed from the configuration.
         drain_timeout_ms: number(0..=86_400_000).or("60000"),
+        /// Whether the holder may switch on `net.ipv4.vs.expire_nodest_conn`, which applies to the
+        /// whole host. Without it, IPVS can't end or move the connections of a failed real server.
+        expire_nodest_conn: boolean().or("true"),
         /// How long IPVS remembers idle connections. A timeout that is absent or 0 keeps the
         /// kernel's value.
         lvs_timeouts: lvs_timeouts(),

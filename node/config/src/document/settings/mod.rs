@@ -25,6 +25,7 @@ pub(super) mod compared;
 mod global;
 mod instance;
 mod notify;
+mod pool_check;
 mod route;
 mod track;
 mod virtual_server;

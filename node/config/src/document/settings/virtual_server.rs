@@ -3,21 +3,24 @@
 use std::net::{IpAddr, SocketAddr};
 
 use leasehold_model::{
-    Damping, Family, Forward, Fwmark, GroupEntry, Persistence, PortRange, Protocol, RealServer,
-    Scheduler, SchedulerFlags, Service, SorryServer, Tunnel, TunnelChecksum, TunnelKind,
-    VirtualServer, VirtualServerGroup,
+    Damping, EndConnections, Family, Forward, Fwmark, GroupEntry, Persistence, PortRange, Protocol,
+    RealServer, Scheduler, SchedulerFlags, Service, SorryServer, Tunnel, TunnelChecksum,
+    TunnelKind, VirtualServer, VirtualServerGroup,
 };
 
 use super::checker::check;
 use super::notify::script;
+use super::pool_check::pool_check;
 use super::{SOCKET_HINT, UNREAD, socket};
 use crate::document::codec::*;
 use crate::document::read::At;
 use crate::document::write::Layout::{Lines, Sections};
 use crate::document::{DEFAULT_GUE_PORT, MAX_LVS_TIMEOUT_S, canonical, checks};
 
+const CHECK_LIST_HINT: &str = "a real server has a list, such as check = [{ type = \"tcp\", \
+    delay_loop_ms = 2000 }]; a single check belongs in the virtual server";
+
 pub(super) fn virtual_server() -> Settings<VirtualServer> {
-    let real_server = real_server().short_table("a real server", Short::Identity("address"));
     settings! { VirtualServer::new(Service::Address(UNREAD), Protocol::default());
         service: service(),
         /// The transport protocol. It does not apply to a firewall mark.
@@ -41,6 +44,12 @@ pub(super) fn virtual_server() -> Settings<VirtualServer> {
         /// Schedules each packet on its own; UDP only.
         ops: boolean(),
         persistence: persistence(),
+        /// The health check of all real servers: a type such as `"tcp"`, or a table.
+        check: pool_check().boxed().optional(),
+        /// When a real server's open connections are ended. `"when_dead"`: once its host answers
+        /// neither checks nor pings. `"when_down"`: as soon as it fails a check or is disabled, as
+        /// a demoted database needs.
+        end_connections: end_connections(),
         /// The default Host header of HTTP checks.
         virtualhost: text().optional(),
         /// A real server is down until its checks have passed.
@@ -49,7 +58,8 @@ pub(super) fn virtual_server() -> Settings<VirtualServer> {
         /// virtual server. When that director stops serving, it reports everything that was up as
         /// down.
         omega: boolean(),
-        /// A failed real server stays in the kernel's table, with weight 0.
+        /// A failed real server stays at weight 0 even where it would otherwise be removed: with
+        /// the scheduler `dh`, or with persistence while `expire_quiescent_template` is off.
         inhibit_on_failure: boolean(),
         /// The total weight of real servers that must be up.
         quorum: number(1..=u32::MAX),
@@ -67,8 +77,8 @@ pub(super) fn virtual_server() -> Settings<VirtualServer> {
         damping: damping().optional(),
         /// A fallback server that replaces the real servers while the quorum is lost.
         sorry_server: sorry_server().optional(),
-        /// The servers that get the traffic.
-        real_servers as "real_server": list(real_server).layout(Sections),
+        /// The servers that get the traffic. Each is a table, or just its address.
+        real_servers as "real_server": list(address_or_real_server()).layout(Sections),
     }
     .finish(|server, at| {
         if matches!(server.service, Service::Fwmark(_)) {
@@ -77,6 +87,21 @@ pub(super) fn virtual_server() -> Settings<VirtualServer> {
         }
         canonical::virtual_server(server);
     })
+}
+
+fn end_connections() -> Codec<EndConnections> {
+    choice([
+        ("when_dead", EndConnections::WhenDead),
+        ("when_down", EndConnections::WhenDown),
+        ("never", EndConnections::Never),
+    ])
+}
+
+/// The canonical form is always the table.
+fn address_or_real_server() -> Codec<RealServer> {
+    let short = socket().expecting("an address with a port, or a table");
+    let long = real_server().short_table("a real server", Short::Identity("address"));
+    either(short.map(RealServer::new, |_| None), long)
 }
 
 pub(super) fn real_server() -> Settings<RealServer> {
@@ -96,7 +121,7 @@ pub(super) fn real_server() -> Settings<RealServer> {
         /// Below this many connections the real server gets new connections again. 0 means three
         /// quarters of `uthreshold`.
         lthreshold: number(0..=u32::MAX),
-        /// When the real server fails, it stays in the kernel's table, with weight 0.
+        /// Like the virtual server's setting, for this real server alone.
         inhibit_on_failure: boolean().default_means(INHERITED),
         /// The real server is down until its checks have passed.
         alpha: boolean().default_means(INHERITED),
@@ -108,8 +133,11 @@ pub(super) fn real_server() -> Settings<RealServer> {
         notify_down: script().boxed().optional(),
         /// Sends mail when the real server comes up or goes down.
         smtp_alert: boolean().or("`smtp_alert_checker`, or else true"),
-        /// Health checks, which must all pass. A real server without checks is always up.
-        checks as "check": list(check()).layout(Lines),
+        /// Health checks of this real server alone. They must all pass, and so must the virtual
+        /// server's `check`. A real server without any check is always up.
+        checks as "check": list(check())
+            .expecting_with_hint("a list", CHECK_LIST_HINT)
+            .layout(Lines),
     }
 }
 

@@ -3,8 +3,8 @@
 use std::net::IpAddr;
 
 use leasehold_model::{
-    Check, CheckKind, Digest, DnsCheck, FileCheck, HttpCheck, MiscCheck, Pattern, SmtpCheck,
-    SmtpHost, Sni, Source, TlsCheck, Trust, UdpCheck, UdpReply, Url, Weight,
+    Check, CheckKind, Digest, DnsCheck, FileCheck, HttpCheck, HttpVersion, MiscCheck, Pattern,
+    PoolCheck, SmtpCheck, SmtpHost, Sni, Source, TlsCheck, Trust, UdpCheck, UdpReply, Url, Weight,
 };
 use proptest::option::of;
 use proptest::prelude::*;
@@ -76,9 +76,12 @@ fn any_udp() -> impl Strategy<Value = UdpCheck> {
         .prop_map(|(payload, reply)| UdpCheck { payload, reply })
 }
 
-fn any_kind() -> impl Strategy<Value = CheckKind> {
+fn any_dns() -> impl Strategy<Value = DnsCheck> {
     let record = select(checks::RECORDS.map(|(_, record)| record).to_vec());
-    let dns = (record, any::<String>()).prop_map(|(record, name)| DnsCheck { record, name });
+    (record, any::<String>()).prop_map(|(record, name)| DnsCheck { record, name })
+}
+
+fn any_kind() -> impl Strategy<Value = CheckKind> {
     let misc = (any_script(), of(1..=86_400_000u32), any::<bool>())
         .prop_map(|(script, timeout_ms, dynamic)| MiscCheck { script, timeout_ms, dynamic });
     let weight = (of(-32_767..=32_767i16), any::<bool>())
@@ -89,7 +92,7 @@ fn any_kind() -> impl Strategy<Value = CheckKind> {
         Just(CheckKind::Tcp),
         any_http().prop_map(CheckKind::Http),
         any_smtp().prop_map(CheckKind::Smtp),
-        dns.prop_map(CheckKind::Dns),
+        any_dns().prop_map(CheckKind::Dns),
         any_udp().prop_map(CheckKind::Udp),
         Just(CheckKind::Ping),
         misc.prop_map(CheckKind::Misc),
@@ -117,6 +120,30 @@ pub(super) fn any_check() -> impl Strategy<Value = Check> {
             overlaps_attempts: false,
         },
     )
+}
+
+pub(super) fn any_pool_check() -> impl Strategy<Value = PoolCheck> {
+    let http = (any_http(), any_url()).prop_map(|(http, url)| HttpCheck {
+        urls: vec![url],
+        version: HttpVersion::Http11,
+        ..http
+    });
+    let kind = prop_oneof![
+        Just(CheckKind::Tcp),
+        http.prop_map(CheckKind::Http),
+        any_dns().prop_map(CheckKind::Dns),
+        Just(CheckKind::Ping),
+    ];
+    let numbers = (of(1..=u16::MAX), 100..=86_400_000u32, 1..=3_600_000u32, 1..=3u32, 1..=3u32);
+    (kind, of(numbers))
+        .prop_map(|(kind, numbers)| {
+            let Some((port, interval_ms, timeout_ms, rise, fall)) = numbers else {
+                return PoolCheck::new(kind);
+            };
+            let port = port.filter(|_| kind != CheckKind::Ping);
+            PoolCheck { kind, port, interval_ms, timeout_ms, rise, fall }
+        })
+        .boxed()
 }
 
 /// Parses `check` as the only check of real server 10.0.0.9:80. Returns it with the diagnostics.

@@ -3,6 +3,7 @@
 //! The large strategies are boxed, or an unoptimised build would overflow the stack.
 
 mod check;
+mod pool_check;
 mod virtual_server;
 mod vrrp;
 

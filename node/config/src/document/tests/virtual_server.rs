@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 use leasehold_model::{
-    Damping, Dataplane, Family, Forward, Fwmark, Global, GroupEntry, LvsTimeouts, Persistence,
-    PortRange, Protocol, RealServer, Scheduler, SchedulerFlags, Script, Service, SorryServer,
-    SyncDaemon, Tunnel, TunnelChecksum, TunnelKind, VirtualServer, VirtualServerGroup,
+    Damping, Dataplane, EndConnections, Family, Forward, Fwmark, Global, GroupEntry, LvsTimeouts,
+    Persistence, PortRange, Protocol, RealServer, Scheduler, SchedulerFlags, Script, Service,
+    SorryServer, SyncDaemon, Tunnel, TunnelChecksum, TunnelKind, VirtualServer, VirtualServerGroup,
 };
 use proptest::option::of;
 use proptest::prelude::*;
@@ -14,7 +14,7 @@ use proptest::sample::select;
 
 use super::super::canonical;
 use super::super::check::check_backend;
-use super::check::any_check;
+use super::check::{any_check, any_pool_check};
 use super::small;
 
 pub(super) fn any_address() -> impl Strategy<Value = SocketAddr> {
@@ -68,6 +68,19 @@ fn any_real() -> impl Strategy<Value = RealServer> {
         .boxed()
 }
 
+fn any_ending() -> impl Strategy<Value = EndConnections> {
+    select(vec![EndConnections::WhenDead, EndConnections::WhenDown, EndConnections::Never])
+}
+
+fn any_persistence() -> impl Strategy<Value = Persistence> {
+    let persistence = (1..=2_147_483u32, of(1..=128u8), of(select(vec!["sip", "x"])));
+    persistence.prop_map(|(timeout_s, granularity, engine)| Persistence {
+        timeout_s,
+        granularity,
+        engine: engine.map(str::to_owned),
+    })
+}
+
 fn any_server() -> impl Strategy<Value = VirtualServer> {
     let service = prop_oneof![
         any_address().prop_map(Service::Address),
@@ -88,17 +101,12 @@ fn any_server() -> impl Strategy<Value = VirtualServer> {
     );
     let flags = (any::<bool>(), any::<bool>(), any::<bool>())
         .prop_map(|(flag_1, flag_2, flag_3)| SchedulerFlags { flag_1, flag_2, flag_3 });
-    let persistence = (1..=2_147_483u32, of(1..=128u8), of(select(vec!["sip", "x"])));
-    let persistence = persistence.prop_map(|(timeout_s, granularity, engine)| Persistence {
-        timeout_s,
-        granularity,
-        engine: engine.map(str::to_owned),
-    });
-    let second = (select(Scheduler::ALL.to_vec()), any_kind(), flags, of(persistence));
+    let second = (select(Scheduler::ALL.to_vec()), any_kind(), flags, of(any_persistence()));
     let switches = (any::<bool>(), any::<bool>(), any::<bool>(), any::<bool>(), of(".{0,5}"));
     let damping = (1..=1000u32, 1..=86_400_000u32, 1..=86_400_000u32)
         .prop_map(|(flaps, window_ms, hold_ms)| Damping { flaps, window_ms, hold_ms });
-    let health = (any::<bool>(), of(any::<bool>()), of(damping));
+    let health =
+        (any::<bool>(), of(any::<bool>()), of(damping), of(any_pool_check()), any_ending());
     let quorum = (1..=u32::MAX, any::<u32>(), of(any_script()), of(any_script()));
     let sorry = (any_address(), of(any_kind()), any::<bool>());
     let sorry =
@@ -127,8 +135,8 @@ fn any_server() -> impl Strategy<Value = VirtualServer> {
                 quorum_up: quorum.2.map(Box::new),
                 quorum_down: quorum.3.map(Box::new),
                 ha_suspend: health.0,
-                check: None,
-                end_connections: Default::default(),
+                check: health.3.map(Box::new),
+                end_connections: health.4,
                 smtp_alert: health.1,
                 damping: health.2,
                 sorry_server,
@@ -185,8 +193,9 @@ pub(super) fn any_global() -> impl Strategy<Value = Global> {
             group,
         },
     );
-    (dataplane, of(daemon), of(timeouts), of(0..=86_400_000u32)).prop_map(
-        |(dataplane, lvs_sync_daemon, lvs_timeouts, drain_timeout_ms)| Global {
+    (dataplane, of(daemon), of(timeouts), of(0..=86_400_000u32), of(Just(false))).prop_map(
+        |(dataplane, lvs_sync_daemon, lvs_timeouts, drain_timeout_ms, expire_nodest_conn)| Global {
+            expire_nodest_conn,
             dataplane,
             lvs_sync_daemon,
             lvs_timeouts,

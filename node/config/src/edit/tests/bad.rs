@@ -32,8 +32,8 @@ const INVALID_COMMANDS: &[(&str, &str)] = &[
     ("vs rm 10.0.0.1:80 quorum=2", "quorum=2: rm does not take settings"),
     (
         "vs set 192.168.1.100:80 delay_loop=6",
-        "delay_loop=6: this is a setting of a real server's checks; use `leasehold rs set VS RS \
-         ...`",
+        "delay_loop=6: use check.interval_ms=MILLISECONDS for the virtual server's check, or \
+         `leasehold rs set VS RS ...` for a real server's",
     ),
     (
         "rs set 192.168.1.100:80 10.0.0.9:80 delay_loop=soon",

@@ -393,3 +393,19 @@ fn warnings() {
     let again = edited(&long.config, "instance set VI_1 --priority ds2=7");
     assert_eq!(again.warnings, [""; 0]);
 }
+
+#[test]
+fn a_virtual_servers_check_is_set_changed_and_cleared() {
+    let set = |before: &Config, settings: &str| {
+        edited(before, &format!("vs set 192.168.1.100:80 {settings}")).config
+    };
+    let base = config(BASE);
+    let tcp = set(&base, "check=TCP");
+    assert_eq!(difference(&base, &tcp).0, [r#"check = "tcp""#]);
+    let other_port = set(&tcp, "check.port=81");
+    assert_eq!(difference(&base, &other_port).0, [r#"check = { type = "tcp", port = 81 }"#]);
+    assert_eq!(set(&other_port, "check.port="), tcp);
+    let http = set(&other_port, "path=/health check=http");
+    assert_eq!(difference(&base, &http).0, [r#"check = { type = "http", path = "/health" }"#]);
+    assert_eq!(set(&http, "check="), base);
+}

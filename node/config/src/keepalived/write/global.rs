@@ -37,8 +37,9 @@ impl Writer<'_> {
             lvs_timeouts,
             drain_timeout_ms,
             tickle,
-            // keepalived's addresses are permanent anyway.
+            // keepalived never sets this sysctl.
             expire_nodest_conn: _,
+            // keepalived's addresses are permanent anyway.
             long_vip_lifetime: _,
         } = global;
         if let Some(id) = router_id.get(self.director) {

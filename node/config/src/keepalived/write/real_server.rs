@@ -48,7 +48,7 @@ impl Writer<'_> {
         }
     }
 
-    fn check(&mut self, check: &Check, target: SocketAddr, every: u32) {
+    pub(super) fn check(&mut self, check: &Check, target: SocketAddr, every: u32) {
         if check.rise != 1 {
             self.leave_out(
                 "rise",

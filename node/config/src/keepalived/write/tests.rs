@@ -142,3 +142,16 @@ fn auth_hmac_survives_an_export_and_an_import() {
         .map(|(config, _)| config.unwrap().instances["A"].adverts.auth_hmac.clone().unwrap());
     assert_eq!(before, after);
 }
+
+#[test]
+fn a_virtual_servers_check_becomes_a_check_of_each_real_server() {
+    let (start, _) = TWO.split_once("[[virtual_server.real_server]]").unwrap();
+    let server = "check = { type = 'tcp', port = 81, rise = 2, fall = 3 }\n\
+                  end_connections = 'when_down'\nreal_server = ['10.0.0.8:80', '10.0.0.9:80']";
+    let Written { text, left_out } = written(&format!("{start}{server}"), "ds1");
+    let words = Vec::from_iter(text.split_whitespace()).join(" ");
+    let check = "TCP_CHECK { connect_port 81 connect_timeout 1.2 retry 2 }";
+    assert!(words.contains("delay_loop 1 ") && words.matches(check).count() == 2, "{text}");
+    let paths = Vec::from_iter(left_out.iter().map(|setting| setting.path.join(".")));
+    assert_eq!(paths, ["virtual_server.0.end_connections", "virtual_server.0.check.rise"]);
+}

@@ -3,8 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use leasehold_model::{
-    CheckKind, Family, Forward, Fwmark, GroupEntry, Service, Tunnel, TunnelChecksum, TunnelKind,
-    VirtualServer,
+    CheckKind, EndConnections, Family, Forward, Fwmark, GroupEntry, Service, Tunnel,
+    TunnelChecksum, TunnelKind, VirtualServer,
 };
 
 use super::{Writer, words};
@@ -93,12 +93,34 @@ impl Writer<'_> {
                  pass",
             );
         }
+        if server.end_connections == EndConnections::WhenDown {
+            self.leave_out(
+                "end_connections",
+                "keepalived does not end the connections of a failed real server",
+            );
+        }
         self.sorry_server(server);
+        self.real_servers(server, every);
+    }
+
+    /// keepalived has no check of a whole virtual server, so each real server gets a copy.
+    fn real_servers(&mut self, server: &VirtualServer, every: u32) {
         for (index, real) in server.real_servers.iter().enumerate() {
-            let shown = format!("real_server {}", real.address);
-            self.at_item("real_server", index, shown, |writer| {
-                let head = format!("real_server {} {}", real.address.ip(), real.address.port());
-                writer.block(&head, |writer| writer.real_server(real, every));
+            let head = format!("real_server {} {}", real.address.ip(), real.address.port());
+            self.block(&head, |writer| {
+                let shown = format!("real_server {}", real.address);
+                writer.at_item("real_server", index, shown, |writer| {
+                    writer.real_server(real, every);
+                });
+                let Some(check) = &server.check else { return };
+                let reported = writer.left_out.len();
+                writer.at("check", |writer| {
+                    writer.check(&check.of(real.address), real.address, every);
+                });
+                if index > 0 {
+                    // All copies leave out the same settings.
+                    writer.left_out.truncate(reported);
+                }
             });
         }
     }
@@ -190,7 +212,7 @@ impl Writer<'_> {
 /// that kind of check can't set its own interval. Without a `FILE_CHECK`, uses the interval of the
 /// first check.
 fn delay_loop_ms(server: &VirtualServer) -> u32 {
-    let checks = || server.real_servers.iter().flat_map(|real| &real.checks);
+    let checks = || server.real_servers.iter().flat_map(|real| server.checks_of(real));
     let of_file = checks().find(|check| matches!(check.kind, CheckKind::File(_)));
     let first = of_file.or_else(|| checks().next());
     first.map_or_else(checks::default_delay_loop_ms, |check| check.delay_loop_ms)

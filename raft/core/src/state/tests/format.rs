@@ -139,6 +139,25 @@ fn the_settings_of_tickles_and_lifetimes_need_format_11() {
     }
 }
 
+#[test]
+fn a_virtual_servers_check_and_the_ending_of_connections_need_format_12() {
+    use leasehold_model::{
+        CheckKind, Config, EndConnections, PoolCheck, Protocol, Service, VirtualServer,
+    };
+    let plain = VirtualServer::new(Service::Address(([10, 0, 0, 1], 80).into()), Protocol::Tcp);
+    let check = Some(Box::new(PoolCheck::new(CheckKind::Tcp)));
+    let with = |server| Config { virtual_servers: vec![server].into(), ..Config::default() };
+    for server in [
+        VirtualServer { check, ..plain.clone() },
+        VirtualServer { end_connections: EndConnections::WhenDown, ..plain.clone() },
+        VirtualServer { end_connections: EndConnections::Never, ..plain.clone() },
+    ] {
+        assert_format(&serde_json::to_value(with(server)).unwrap(), 12);
+    }
+    assert_format(&serde_json::json!({"global": {"expire_nodest_conn": false}}), 12);
+    assert_eq!(Command::apply_whole(with(plain), None, Note::default()).format(), FIRST);
+}
+
 fn assert_format(document: &serde_json::Value, format: u8) {
     let config: leasehold_model::Config = serde_json::from_value(document.clone()).unwrap();
     let (empty, note) = (crate::state::State::default(), crate::state::Note::default);
