@@ -4,8 +4,8 @@ use std::net::{IpAddr, SocketAddr};
 
 use leasehold_model::{
     Check, CheckKind, Config, Digest, DnsCheck, Family, FileCheck, HttpCheck, HttpVersion,
-    MiscCheck, Pattern, RecordType, Script, SmtpCheck, SmtpHost, Sni, Source, TlsCheck, Trust,
-    UdpCheck, UdpReply, Url, Weight,
+    MiscCheck, Pattern, PoolCheck, RecordType, Script, SmtpCheck, SmtpHost, Sni, Source, TlsCheck,
+    Trust, UdpCheck, UdpReply, Url, Weight,
 };
 
 use super::draw::Draw;
@@ -99,10 +99,7 @@ fn kind(draw: &mut Draw, around: &Context<'_>) -> CheckKind {
         1 => CheckKind::Ping,
         2 => CheckKind::Http(http(draw)),
         3 => CheckKind::Smtp(smtp(draw, around)),
-        4 => CheckKind::Dns(DnsCheck {
-            record: draw.pick(&[RecordType::Soa, RecordType::A, RecordType::Dnskey]),
-            name: draw.pick(&[".", "example.org", "_a.example.org"]).to_owned(),
-        }),
+        4 => CheckKind::Dns(dns(draw)),
         5 => CheckKind::Udp(udp(draw)),
         6 => CheckKind::Misc(misc(draw)),
         _ => match around.config.files.keys().next() {
@@ -115,6 +112,34 @@ fn kind(draw: &mut Draw, around: &Context<'_>) -> CheckKind {
             }),
             None => CheckKind::Tcp,
         },
+    }
+}
+
+pub(super) fn pool_check(draw: &mut Draw, needs_port: bool) -> PoolCheck {
+    let mut check = PoolCheck::new(match draw.number(0, 3) {
+        0 => CheckKind::Tcp,
+        1 => CheckKind::Ping,
+        2 => CheckKind::Dns(dns(draw)),
+        _ => CheckKind::Http(HttpCheck {
+            urls: vec![url(draw)],
+            version: HttpVersion::Http11,
+            ..http(draw)
+        }),
+    });
+    if check.kind != CheckKind::Ping && (needs_port || draw.flag()) {
+        check.port = Some(draw.pick(&[80, 8008]));
+    }
+    check.interval_ms = draw.pick(&[check.interval_ms, 100, 60_000]);
+    check.timeout_ms = draw.pick(&[check.timeout_ms, 1, 5000]);
+    check.rise = draw.number(1, 2);
+    check.fall = draw.number(1, 4);
+    check
+}
+
+fn dns(draw: &mut Draw) -> DnsCheck {
+    DnsCheck {
+        record: draw.pick(&[RecordType::Soa, RecordType::A, RecordType::Dnskey]),
+        name: draw.pick(&[".", "example.org", "_a.example.org"]).to_owned(),
     }
 }
 

@@ -8,9 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{
-    Candidate, Check, CheckKind, Config, Dataplane, Family, ForeignMaster, Forward, GroupEntry,
-    HttpVersion, Instance, Notify, ParamMatch, RealServer, Scope, Service, Sni, TrackProcess,
-    Tracking, Trust, TunnelChecksum, Url, Vip, VirtualServer, VirtualServerGroup, VrrpVersion,
+    Candidate, Check, CheckKind, Config, Dataplane, EndConnections, Family, ForeignMaster, Forward,
+    GroupEntry, HttpVersion, Instance, Notify, ParamMatch, RealServer, Scope, Service, Sni,
+    TrackProcess, Tracking, Trust, TunnelChecksum, Url, Vip, VirtualServer, VirtualServerGroup,
+    VrrpVersion,
 };
 use leasehold_node_config::words;
 
@@ -19,6 +20,8 @@ use leasehold_node_config::words;
 pub(super) fn spelled_out(config: &Config, nodes: &[String]) -> Config {
     let mut config = config.clone();
     config.global.router_id.retain(|director, _| nodes.contains(director));
+    // keepalived never sets this sysctl.
+    config.global.expire_nodest_conn = None;
     let groups = config.sync_groups.clone();
     for (name, instance) in &mut config.instances {
         let of_group = groups.values().find(|group| group.members.contains(name));
@@ -35,6 +38,7 @@ pub(super) fn spelled_out(config: &Config, nodes: &[String]) -> Config {
     }
     let groups = config.groups.clone();
     for index in 0..config.virtual_servers.len() {
+        copy_check_to_real_servers(&mut config.virtual_servers[index]);
         port_of_each_packet(&mut config.virtual_servers[index], &groups);
     }
     let reversed = reversed(&config);
@@ -238,6 +242,22 @@ pub(super) fn forget(config: &mut Config, path: &[String]) {
     }
 }
 
+/// Makes the virtual server's check the last check of each real server.
+fn copy_check_to_real_servers(server: &mut VirtualServer) {
+    if server.end_connections == EndConnections::Never {
+        // keepalived ends no connection anyway.
+        server.end_connections = EndConnections::default();
+    }
+    let Some(shared) = server.check.take() else { return };
+    for real in &mut server.real_servers {
+        let mut copy = Check { overlaps_attempts: false, ..shared.of(real.address) };
+        copy.connect.take_if(|connect| *connect == real.address);
+        let host = real.virtualhost.as_ref().or(server.virtualhost.as_ref());
+        super::check::canonical(&mut copy, false, host);
+        real.checks.push(copy);
+    }
+}
+
 fn unknown(path: &[&str]) {
     panic!("the writer may not leave out {}", path.join("."));
 }
@@ -332,6 +352,11 @@ fn forget_weight(tracking: &mut Tracking, kind: &str, name: &str) {
 fn server(server: &mut VirtualServer, path: &[&str]) {
     match path {
         ["instance"] => server.instance = None,
+        ["end_connections"] => server.end_connections = EndConnections::default(),
+        ["check", rest @ ..] => {
+            let copies = server.real_servers.iter_mut().filter_map(|real| real.checks.last_mut());
+            copies.for_each(|copy| check(copy, rest));
+        }
         ["damping"] => server.damping = None,
         ["ha_suspend"] if matches!(server.service, Service::Fwmark(_)) => server.ha_suspend = false,
         ["virtualhost"] => server.virtualhost = None,

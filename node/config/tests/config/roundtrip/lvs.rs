@@ -3,9 +3,9 @@
 use std::net::{IpAddr, SocketAddr};
 
 use leasehold_model::{
-    Config, Damping, Family, Forward, Fwmark, GroupEntry, Persistence, Protocol, RealServer,
-    Scheduler, SchedulerFlags, Service, SorryServer, Tunnel, TunnelChecksum, TunnelKind,
-    VirtualServer, VirtualServerGroup,
+    Config, Damping, EndConnections, Family, Forward, Fwmark, GroupEntry, Persistence, Protocol,
+    RealServer, Scheduler, SchedulerFlags, Service, SorryServer, Tunnel, TunnelChecksum,
+    TunnelKind, VirtualServer, VirtualServerGroup,
 };
 
 use super::check::{self, Context};
@@ -71,6 +71,19 @@ pub(super) fn servers(draw: &mut Draw, config: &mut Config) {
         let generated = server(draw, config, service, instance, number);
         config.virtual_servers.insert(generated);
     }
+}
+
+/// Adds the settings that keepalived.conf has no keywords for.
+pub(super) fn with_pool_checks(draw: &mut Draw, mut config: Config) -> Config {
+    let endings = [EndConnections::WhenDead, EndConnections::WhenDown, EndConnections::Never];
+    config.global.expire_nodest_conn = draw.some(|_| false);
+    for index in 0..config.virtual_servers.len() {
+        let server = &mut config.virtual_servers[index];
+        let needs_port = server.real_servers.iter().any(|real| real.address.port() == 0);
+        server.check = draw.some(|draw| Box::new(check::pool_check(draw, needs_port)));
+        server.end_connections = draw.pick(&endings);
+    }
+    config
 }
 
 fn family_of(config: &Config, service: &Service) -> Family {

@@ -22,13 +22,18 @@ use proptest::prelude::*;
 /// The limit on random choices, far more than the largest document needs.
 const CHOICES: usize = 1500;
 
+fn any_config(choices: Vec<u32>) -> Config {
+    let mut from_the_end = Draw::new(choices.iter().rev().copied().collect());
+    lvs::with_pool_checks(&mut from_the_end, valid::config(&mut Draw::new(choices)))
+}
+
 proptest! {
     #[test]
     #[ignore = "slow"]
     fn a_document_is_written_as_toml_and_read_back(
         choices in prop::collection::vec(0..30_000u32, 0..CHOICES),
     ) {
-        let config = valid::config(&mut Draw::new(choices));
+        let config = any_config(choices);
         is_valid(&config);
         let text = document::to_toml(&config);
         let (again, reported) = document::parse_toml("export.toml", &text);
@@ -41,7 +46,7 @@ proptest! {
     fn a_document_round_trips_through_keepalived(
         choices in prop::collection::vec(0..30_000u32, 0..CHOICES),
     ) {
-        assert_round_trip(&valid::config(&mut Draw::new(choices)));
+        assert_round_trip(&any_config(choices));
     }
 
     /// Making the per-director settings explicit does not change the settings that a director gets.
