@@ -13,6 +13,7 @@ use leasehold_daemon::support::out;
 use leasehold_model::Config;
 use leasehold_node_config::cluster_file::{check_together, split};
 use leasehold_node_config::{Diagnostic, document, keepalived, text};
+use leasehold_node_core::changes::plan::slow_check_hint;
 use leasehold_proto::control::{ApplyRequest, ApplyResponse, ExportRequest, ExportResponse};
 use leasehold_raft::state::is_small;
 
@@ -91,8 +92,14 @@ pub(crate) fn check(target: &Target, file: Option<&PathBuf>, output: Output) -> 
         }
         None => Vec::new(),
     };
-    let Config { instances, virtual_servers, .. } = accept(Some(config), &together, &[])?;
-    let (name, instances, servers) = (document.name, instances.len(), virtual_servers.len());
+    let config = accept(Some(config), &together, &[])?;
+    if !document.is_keepalived
+        && let Some(hint) = slow_check_hint(&Config::default(), &config)
+    {
+        out::note(&hint);
+    }
+    let (instances, servers) = (config.instances.len(), config.virtual_servers.len());
+    let name = document.name;
     let message = format!("{name} is valid; instances: {instances}, virtual servers: {servers}");
     out::done(&message, false, output.json)
 }

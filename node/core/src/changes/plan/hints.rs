@@ -3,20 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_dataplane_core::firewall::nat_servers;
-use leasehold_model::{Config, Network, Protocol, RealName, RealServer, Service, VirtualServer};
+use leasehold_model::{
+    Check, CheckKind, Config, Network, Protocol, RealName, RealServer, Service, VirtualServer,
+};
 
 /// At most one line for each kind of hint. A real server is named only by the change that makes the
 /// hint apply to it.
 #[must_use]
 pub fn hints(before: &Config, after: &Config) -> Vec<String> {
     let unchecked = newly(before, after, |server| {
-        server.real_servers.iter().filter(|real| real.checks.is_empty()).collect()
+        server.real_servers.iter().filter(|real| !server.is_checked(real)).collect()
     });
     let unchecked = unchecked.map(|(first, others)| {
-        let kind = if first.protocol == Protocol::Udp { "udp" } else { "tcp" };
+        let kind = suitable_check(&first);
         format!(
-            "hint: {first}{others} has no check, so it gets clients even when it is down; add one, \
-             such as check={kind}"
+            "hint: {first}{others} has no check, so it gets clients even when it is down; give the \
+             virtual server one, such as check={kind}"
         )
     });
 
@@ -36,7 +38,31 @@ pub fn hints(before: &Config, after: &Config) -> Vec<String> {
              the holder, and clients hang; set source_nat=true on the virtual server"
         )
     });
-    unchecked.into_iter().chain(bypassing).collect()
+    unchecked.into_iter().chain(slow_check_hint(before, after)).chain(bypassing).collect()
+}
+
+/// The hint for a real server's own check that has keepalived's default interval.
+#[must_use]
+pub fn slow_check_hint(before: &Config, after: &Config) -> Option<String> {
+    let default_ms = Check::new(CheckKind::Tcp).delay_loop_ms;
+    let is_slow = |check: &Check| check.delay_loop_ms == default_ms && check.kind.file().is_none();
+    let (first, others) = newly(before, after, |server| {
+        server.real_servers.iter().filter(|real| real.checks.iter().any(is_slow)).collect()
+    })?;
+    Some(format!(
+        "hint: {first}{others} has a check that runs only once a minute; set its delay_loop_ms, or \
+         replace it with the virtual server's quick check, such as check={}",
+        suitable_check(&first)
+    ))
+}
+
+/// A type of the virtual server's check that this real server can pass.
+fn suitable_check(real: &RealName) -> &'static str {
+    match real.protocol {
+        Protocol::Tcp => "tcp",
+        Protocol::Udp if real.address.port() == 53 => "dns",
+        Protocol::Udp | Protocol::Sctp => "ping",
+    }
 }
 
 /// The first real server that `select` returns after the change but not before it, and a remark that
@@ -71,7 +97,9 @@ mod tests {
     fn only_new_real_servers_without_a_check_get_a_hint() {
         let of = |after: &str| hints(&read(WEB), &read(after));
         assert!(of(&WEB.replace("weight = 2", "weight = 3")).is_empty());
-        assert!(of(&WEB.replace("9:80\"", "7:80\", check = [{ type = \"tcp\" }]")).is_empty());
+        let own = "7:80\", check = [{ type = \"tcp\", delay_loop_ms = 6000 }]";
+        assert!(of(&WEB.replace("9:80\"", own)).is_empty());
+        assert!(of(&format!("{}check = \"tcp\"", WEB.replace("9:80", "7:80"))).is_empty());
         let lines = of(&WEB.replace("9:80", "7:80"));
         assert!(
             lines[0].starts_with("hint: 10.0.0.7:80 of 192.0.2.1:80 has no check"),
@@ -81,7 +109,16 @@ mod tests {
         assert!(lines.len() == 1 && lines[0].contains(", like 1 more, has no"), "{lines:?}");
         assert!(lines[0].ends_with("check=tcp"), "{lines:?}");
         let lines = of(&WEB.replace("lb_algo", "protocol = \"udp\"\nlb_algo"));
-        assert!(lines[0].ends_with("check=udp"), "{lines:?}");
+        assert!(lines[0].ends_with("check=ping"), "{lines:?}");
+    }
+
+    #[test]
+    fn a_check_without_an_interval_gets_a_hint_once() {
+        let slow = WEB.replace("weight = 2", "check = [{ type = \"tcp\" }]");
+        let lines = hints(&read(WEB), &read(&slow));
+        let start = "hint: 10.0.0.9:80 of 192.0.2.1:80 has a check that runs only once a minute";
+        assert!(lines.len() == 1 && lines[0].starts_with(start), "{lines:?}");
+        assert!(hints(&read(&slow), &read(&slow.replace("\"rr", "\"wrr"))).is_empty());
     }
 
     #[test]

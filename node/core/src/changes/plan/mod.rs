@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 
 pub use added_vips::{LinkVips, added_vips};
 pub use compare::changes;
-pub use hints::hints;
+pub use hints::{hints, slow_check_hint};
 pub use interfaces::missing_interfaces;
 pub use member_routes::{MemberRoutes, RoutingChange};
 pub use moves::ClusterView;

@@ -34,7 +34,7 @@ impl NewServers {
             let has_passed = health.has_quorum(server)
                 && server.real_servers.iter().any(|real| {
                     health.is_up(server, real)
-                        && (real.checks.is_empty() || health.has_verdict(server, real))
+                        && (!server.is_checked(real) || health.has_verdict(server, real))
                 });
             // A program that starts to listen later never gets the clients.
             let is_served = has_passed
@@ -73,18 +73,25 @@ mod tests {
     use std::sync::Arc;
 
     use leasehold_dataplane_core::service::{Findings, Verdict};
-    use leasehold_model::{BootNanos, Check, CheckKind, Overrides, RealServer};
+    use leasehold_model::{BootNanos, Check, CheckKind, Overrides, PoolCheck, RealServer};
 
     use super::*;
 
+    fn unchecked() -> VirtualServer {
+        let service = Service::Address(([192, 0, 2, 1], 80).into());
+        let real_servers = vec![RealServer::new(([10, 0, 0, 1], 80).into())];
+        VirtualServer { real_servers, ..VirtualServer::new(service, Protocol::Tcp) }
+    }
+
+    fn with_own_check() -> VirtualServer {
+        let mut server = unchecked();
+        server.real_servers[0].checks.push(Check::new(CheckKind::Tcp));
+        server
+    }
+
     /// Whether the server counts as served after each verdict, while a program listens on `port`.
-    fn served_after(verdicts: &[Option<Verdict>], port: u16) -> Vec<bool> {
-        let mut server =
-            VirtualServer::new(Service::Address(([192, 0, 2, 1], 80).into()), Protocol::Tcp);
-        let mut real = RealServer::new(([10, 0, 0, 1], 80).into());
-        real.checks.push(Check::new(CheckKind::Tcp));
-        let place = (server.key(), real.address);
-        server.real_servers.push(real);
+    fn served_after(server: VirtualServer, verdicts: &[Option<Verdict>], port: u16) -> Vec<bool> {
+        let place = (server.key(), server.real_servers[0].address);
         let (mut state, mut new) = (State::default(), NewServers::default());
         Arc::make_mut(&mut state.unfinished).new_servers.insert(server.key());
         Arc::make_mut(&mut state.config).virtual_servers = [server].into_iter().collect();
@@ -102,11 +109,14 @@ mod tests {
     #[test]
     fn a_server_is_new_until_a_check_has_passed_once() {
         let verdicts = [None, Some(Verdict::Down), Some(Verdict::Up), Some(Verdict::Down)];
-        assert_eq!(served_after(&verdicts, 22), [false, false, true, true]);
+        let check = Some(Box::new(PoolCheck::new(CheckKind::Tcp)));
+        for server in [with_own_check(), VirtualServer { check, ..unchecked() }] {
+            assert_eq!(served_after(server, &verdicts, 22), [false, false, true, true]);
+        }
     }
 
     #[test]
     fn a_server_that_takes_the_port_of_a_program_is_never_new() {
-        assert_eq!(served_after(&[Some(Verdict::Down)], 80), [true]);
+        assert_eq!(served_after(with_own_check(), &[Some(Verdict::Down)], 80), [true]);
     }
 }

@@ -133,8 +133,8 @@ fn check_cycle(server: &VirtualServer) -> Duration {
         let retries = (attempt + ms(check.delay_before_retry_ms)).saturating_mul(check.retry);
         (ms(check.delay_loop_ms) + attempt).saturating_add(retries)
     };
-    let checks = server.real_servers.iter().flat_map(|real| &real.checks);
-    checks.map(cycle).max().unwrap_or_default().saturating_add(CHECKED_WITHIN)
+    let checks = server.real_servers.iter().flat_map(|real| server.checks_of(real));
+    checks.map(|check| cycle(&check)).max().unwrap_or_default().saturating_add(CHECKED_WITHIN)
 }
 
 /// Summarizes the real servers that are down. Names `Down::NAMED_MAX` of them with their reasons
@@ -178,7 +178,7 @@ fn short(mut why: String) -> String {
 #[cfg(test)]
 mod tests {
     use leasehold_dataplane_core::service::{Findings, Verdict};
-    use leasehold_model::{CheckKind, Instance, Overrides, Protocol, Service};
+    use leasehold_model::{CheckKind, Instance, Overrides, PoolCheck, Protocol, Service};
 
     use super::*;
 
@@ -249,6 +249,13 @@ mod tests {
         assert!(cut.len() <= Down::REASON_MAX && cut.ends_with("ü…"), "{cut}");
         let fits = "x".repeat(Down::REASON_MAX);
         assert_eq!(short(fits.clone()), fits);
+    }
+
+    #[test]
+    fn the_check_cycle_includes_the_virtual_servers_check() {
+        let mut server = config(1, 1).virtual_servers[0].clone();
+        server.check = Some(Box::new(PoolCheck::new(CheckKind::Tcp)));
+        assert_eq!(check_cycle(&server), CHECKED_WITHIN + Duration::from_millis(2200));
     }
 
     #[test]

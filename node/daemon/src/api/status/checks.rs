@@ -55,7 +55,7 @@ impl OwnChecks {
     pub(crate) fn know_state(&self, server: &VirtualServer, real: &RealServer) -> bool {
         let is_assumed =
             || !self.health.has_verdict(server, real) && self.health.is_up(server, real);
-        real.checks.is_empty() || (self.cover(server) && !is_assumed())
+        !server.is_checked(real) || (self.cover(server) && !is_assumed())
     }
 
     /// Whether enough real servers are up. `None` if none is known to be.
@@ -77,7 +77,7 @@ impl LastResults {
         server: &VirtualServer,
         real: &RealServer,
     ) -> Vec<status::Check> {
-        let all = real.checks.iter().enumerate().map(|(index, check)| {
+        let all = server.checks_of(real).enumerate().map(|(index, check)| {
             let last = self.real_servers.get(&(server.key(), real.address, index));
             last.unwrap_or(&Default::default()).status(check_type(&check.kind), None)
         });

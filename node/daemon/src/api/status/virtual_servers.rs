@@ -142,7 +142,7 @@ fn real_server(
             true => facts.last.of_real_server(server, real),
             false => Vec::new(),
         },
-        checks: real.checks.len(),
+        checks: server.checks_of(real).count(),
         configured_weight: real.weight,
         down_for,
         forward: forward(real.lb_kind.unwrap_or(server.lb_kind)).to_owned(),
