@@ -56,7 +56,7 @@ fn real_servers(cluster: &Cluster) -> anyhow::Result<(Lan, Vec<Web>)> {
 }
 
 fn configuration() -> String {
-    let real = |nth| format!("    {{ address = \"10.9.0.{nth}:80\" }},\n");
+    let real = |nth| format!("    \"10.9.0.{nth}:80\",\n");
     let real: String = (1..=3).map(real).collect();
     format!(
         "[instance.{INSTANCE}]\nvirtual_router_id = 88\ninterface = \"eth0\"\npriority = 100\n\
