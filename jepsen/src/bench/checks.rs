@@ -46,6 +46,8 @@ const SETTLED: Duration = Duration::from_secs(5);
 pub enum Kind {
     Tcp,
     Http,
+    /// The virtual server's own `check = "tcp"`; keepalived has its TCP check
+    Quick,
 }
 
 /// The benchmark's parameters.
@@ -101,6 +103,7 @@ impl std::fmt::Display for Row {
         let kind = match self.kind {
             Kind::Tcp => "TCP",
             Kind::Http => "HTTP",
+            Kind::Quick => "TCP, quick",
         };
         let rate = *probes as f64 / self.seconds;
         let each_us = self.cpu_percent / 100.0 * 1e6 / rate.max(1.0);
@@ -169,7 +172,7 @@ impl Target {
             director.ip(&format!("route replace {REAL_SERVERS} via {address}"))?;
         }
         let service = match kind {
-            Kind::Tcp => Service::Tcp,
+            Kind::Tcp | Kind::Quick => Service::Tcp,
             Kind::Http => Service::Http,
         };
         let many = Many::start(&host, REAL_SERVERS, PORT, service)?;
@@ -296,7 +299,7 @@ impl Load {
 
     fn keepalived_config(self) -> String {
         let check = match self.kind {
-            Kind::Tcp => "TCP_CHECK {\n connect_timeout 1\n }\n".to_owned(),
+            Kind::Tcp | Kind::Quick => "TCP_CHECK {\n connect_timeout 1\n }\n".to_owned(),
             Kind::Http => {
                 "HTTP_GET {\n url {\n path /\n status_code 200\n }\n connect_timeout 1\n }\n"
                     .to_owned()
@@ -321,7 +324,7 @@ impl Load {
 
     fn leasehold_config(self, instance: &str) -> String {
         let check = match self.kind {
-            Kind::Tcp => "type = \"tcp\"",
+            Kind::Tcp | Kind::Quick => "type = \"tcp\"",
             Kind::Http => "type = \"http\", url = [{ path = \"/\", status_code = [\"200\"] }]",
         };
         let check = format!("{{ {check}, delay_loop_ms = 1000, connect_timeout_ms = 1000 }}");
@@ -333,6 +336,11 @@ impl Load {
                  instance = \"{instance}\""
             )
             .expect("writing to a string can't fail");
+            if self.kind == Kind::Quick {
+                let real = Vec::from_iter(real.iter().map(|address| format!("{address}:{PORT}")));
+                text += &format!("check = \"tcp\"\nreal_server = {real:?}\n");
+                continue;
+            }
             for address in real {
                 writeln!(
                     text,

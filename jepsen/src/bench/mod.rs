@@ -21,6 +21,7 @@ pub mod overload;
 pub mod pair;
 pub mod quorum;
 pub mod rates;
+pub mod real_servers;
 pub mod removal;
 pub mod renewals;
 pub mod rolling;

@@ -20,6 +20,7 @@ mod majority;
 mod one_answerer;
 mod one_history;
 mod quorum;
+mod real_servers;
 mod recorded_outages;
 mod summary;
 mod versions;
@@ -36,6 +37,7 @@ pub use faults::{Span, spans};
 pub use forks::{YIELDS_WITHIN, without_losers};
 pub use majority::SERVES_WITHIN;
 pub use one_answerer::{Overlap, overlaps};
+pub(crate) use real_servers::broken_promises;
 pub use summary::{OverallVerdict, format_verdicts, sum};
 pub use way_out::{RETURNS_AFTER_CHECKS_WITHIN, RETURNS_WITHIN};
 
@@ -95,7 +97,7 @@ pub struct Checker {
 }
 
 /// Every checker.
-pub const CHECKERS: [Checker; 13] = [
+pub const CHECKERS: [Checker; 14] = [
     Checker {
         name: "one-answerer",
         guarantee: "two directors never reply for one VIP at the same time",
@@ -131,6 +133,12 @@ pub const CHECKERS: [Checker; 13] = [
         name: "recorded-outages",
         guarantee: "the outages in the events are those that a client saw",
         judge: recorded_outages::judge,
+        sees_losers: true,
+    },
+    Checker {
+        name: "real-servers",
+        guarantee: "a failed real server costs no request, and only a dead one's connections end",
+        judge: real_servers::judge,
         sees_losers: true,
     },
     Checker {

@@ -16,6 +16,7 @@ mod fault;
 mod folder;
 mod lines;
 mod observations;
+mod real_servers;
 mod recorder;
 mod setup;
 #[cfg(test)]
@@ -32,6 +33,7 @@ pub use fault::{Direction, Effect, Fault, Fork, Outcome};
 pub use folder::{Folder, FolderError};
 pub use lines::{LineError, from_lines, to_lines};
 pub use observations::{Fact, LeaseEvent, LeaseReport, Observations, Source, StateReport};
+pub use real_servers::{Fate, RealServerFault, RealServerTrial, Requests, UdpReply};
 pub use recorder::{HistoryFull, Recorder};
 pub use setup::{
     Config, Director, FenceEntry, Final, Kernel, Limits, Member, Planned, Precision,

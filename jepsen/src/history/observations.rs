@@ -8,7 +8,7 @@ use leasehold_lab::{Carried, Frame, Observation};
 use serde::{Deserialize, Serialize};
 
 use super::setup::mac_text;
-use super::{LineError, Nanos, WayOut};
+use super::{LineError, Nanos, RealServerTrial, WayOut};
 
 /// The maximum number of timestamps in one line of the file.
 const INSTANTS_PER_LINE: usize = 256;
@@ -25,6 +25,7 @@ pub struct Observations {
     /// The members' applied states, in the order in which they were read.
     pub states: Vec<StateReport>,
     pub ways_out: Vec<WayOut>,
+    pub real_servers: Vec<RealServerTrial>,
 }
 
 /// A member's applied state, as its status shows it.
@@ -108,6 +109,9 @@ impl Observations {
         for way_out in &self.ways_out {
             push(&mut out, &Line::WayOut(way_out.clone()));
         }
+        for trial in &self.real_servers {
+            push(&mut out, &Line::RealServer(trial.clone()));
+        }
         out
     }
 
@@ -163,6 +167,7 @@ impl Observations {
             }
             Line::State(state) => self.states.push(state),
             Line::WayOut(way_out) => self.ways_out.push(way_out),
+            Line::RealServer(trial) => self.real_servers.push(trial),
             Line::Report(report) => self.reports.push(report),
         }
     }
@@ -230,6 +235,7 @@ enum Line {
     Report(LeaseReport),
     State(StateReport),
     WayOut(WayOut),
+    RealServer(RealServerTrial),
 }
 
 #[derive(Serialize, Deserialize)]

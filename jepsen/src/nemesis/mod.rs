@@ -24,6 +24,7 @@ mod operator;
 mod pair;
 mod process;
 mod program_ahead;
+mod real_servers;
 mod schedule;
 mod single_path;
 mod way_out;
@@ -43,6 +44,7 @@ use self::process::Part;
 pub use active::{Active, FaultRecord};
 pub use firewall::firewall_outage_max;
 pub use pair::pair_outage_max;
+pub(crate) use real_servers::GATEWAY;
 pub use schedule::{Generator, Planned, Step};
 pub use single_path::LINK_FRAMES;
 pub use world::{Subject, Target, World};
@@ -131,6 +133,7 @@ pub enum Kind {
     ArmedFreeze,
     ArmedArbiter,
     ArmedApart,
+    RealServers,
 }
 
 impl Kind {
@@ -187,6 +190,7 @@ impl Kind {
     /// - Frames that pass through a relay bypass other partitions.
     /// - An address moves between groups in time only if the cluster is healthy.
     /// - The outage under a firewall or in a pair is judged only while no other fault could explain it.
+    /// - A fault of a director may break any balanced connection.
     #[must_use]
     #[expect(clippy::too_many_lines, reason = "a table of all kinds")]
     pub fn is_exclusive(self) -> bool {
@@ -226,7 +230,8 @@ impl Kind {
             | Kind::ArmedKill
             | Kind::ArmedFreeze
             | Kind::ArmedArbiter
-            | Kind::ArmedApart => true,
+            | Kind::ArmedApart
+            | Kind::RealServers => true,
             Kind::KillDaemon
             | Kind::KillGuard
             | Kind::KillBoth
@@ -356,6 +361,7 @@ impl Kind {
             }
             Kind::ArmedArbiter => pair::armed(arbiter::any(random, site)),
             Kind::ArmedApart => arbiter::all_apart(),
+            Kind::RealServers => real_servers::fail(random),
         }
     }
 }

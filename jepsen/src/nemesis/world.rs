@@ -13,8 +13,9 @@ use leasehold_random::Random;
 use serde_json::Value;
 
 use super::ClusterShape;
-use crate::history::{Recorder, WayOut};
+use crate::history::{RealServerTrial, Recorder, WayOut};
 use crate::workload::document::{Change, ChangeQueue};
+use crate::workload::pool::Pool;
 use crate::workload::register::Shared;
 
 /// Timeout for a member's status. After it, the next member is tried.
@@ -84,6 +85,9 @@ pub struct World {
     /// The hosts for a second cluster, one for each member. They are made at their first use.
     pub(super) spares: Vec<(Host, Port)>,
     pub ways_out: Vec<WayOut>,
+    /// The real servers that fail. They are made at their first use.
+    pub(super) pool: Option<Pool>,
+    pub real_servers: Vec<RealServerTrial>,
     /// The stopped processes, once for each fault that keeps them stopped.
     pub(super) stopped: Vec<i32>,
     /// Whether a reload or a change that needs confirming is under way.
@@ -120,6 +124,8 @@ impl World {
             logs: PathBuf::new(),
             spares: Vec::new(),
             ways_out: Vec::new(),
+            pool: None,
+            real_servers: Vec::new(),
             stopped: Vec::new(),
             is_editing: false,
             is_arbiter_faulty: false,

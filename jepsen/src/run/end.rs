@@ -189,6 +189,7 @@ pub(super) fn judge(
         reports: seen.reports,
         states: seen.states,
         ways_out: seen.ways_out,
+        real_servers: seen.real_servers,
         ..Observations::default()
     };
     let run = Run { setup: testbed.setup.clone(), history, observations, end };

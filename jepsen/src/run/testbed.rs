@@ -14,10 +14,12 @@ use tokio::runtime::Runtime;
 
 use super::{Report, Settings, end, grant_log};
 use crate::history::{
-    Director, LeaseReport, Limits, Observations, Recorder, Setup, StateReport, Version, WayOut,
+    Director, LeaseReport, Limits, Observations, RealServerTrial, Recorder, Setup, StateReport,
+    Version, WayOut,
 };
 use crate::nemesis::{
-    Active, ClusterShape, Kind, LINK_FRAMES, Subject, World, firewall_outage_max, pair_outage_max,
+    Active, ClusterShape, GATEWAY, Kind, LINK_FRAMES, Subject, World, firewall_outage_max,
+    pair_outage_max,
 };
 use crate::workload::document::{Document, Layout, Values};
 use crate::workload::register::{Address, Clients, Shared};
@@ -33,9 +35,6 @@ const IPV6_VIP: &str = "fd77::100";
 
 /// The wandering VIP, which configuration changes move between instances.
 const WANDERER: &str = "192.168.1.102";
-
-/// The real servers' default gateway.
-const GATEWAY: &str = "10.9.0.254";
 
 /// The number of clients that read and change the configuration.
 const CLIENTS: usize = 6;
@@ -128,6 +127,7 @@ pub(super) struct Collected {
     pub(super) reports: Vec<LeaseReport>,
     pub(super) states: Vec<StateReport>,
     pub(super) ways_out: Vec<WayOut>,
+    pub(super) real_servers: Vec<RealServerTrial>,
     pub(super) failures: Vec<LabError>,
 }
 
@@ -301,7 +301,8 @@ impl Testbed {
             None => Observation::default(),
         };
         let ways_out = std::mem::take(&mut world.ways_out);
-        Collected { observation, reports, states, ways_out, failures }
+        let real_servers = std::mem::take(&mut world.real_servers);
+        Collected { observation, reports, states, ways_out, real_servers, failures }
     }
 
     /// The wandering VIP, which is the last in `vips`.

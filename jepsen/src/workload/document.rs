@@ -100,8 +100,7 @@ impl Document {
         let in_file = || self.0.get("file")?.get(REGISTER)?.get("file")?.as_str();
         let address = address.or_else(|| in_file()?.strip_prefix('/')?.parse().ok());
         let value = address.map_or(0, |address| u32::from(address).wrapping_sub(BASE));
-        let servers = self.0.get("virtual_server").and_then(Value::as_array).into_iter().flatten();
-        let mut echoes = servers.filter_map(|server| server.get(ECHO)?.as_str());
+        let mut echoes = self.virtual_servers().filter_map(|server| server.get(ECHO)?.as_str());
         u64::from(if echoes.all(|echo| echo.parse() == Ok(value)) { value } else { u32::MAX })
     }
 
@@ -132,8 +131,7 @@ impl Document {
 
     #[must_use]
     pub fn has_ballast(&self) -> bool {
-        let servers = self.0.get("virtual_server").and_then(Value::as_array);
-        servers.into_iter().flatten().any(|server| server.get(ECHO).is_some())
+        self.virtual_servers().any(|server| server.get(ECHO).is_some())
     }
 
     /// Applies `change` to the document.
@@ -192,6 +190,28 @@ impl Document {
         document.instances_mut().insert(CHECKED.to_owned(), instance.into());
         document.0.extend(toml::toml! { endpoint = { web = { url = "tcp://127.0.0.1:80" } } });
         document
+    }
+
+    /// Adds the virtual servers of `other`, in place of any with their addresses.
+    pub(crate) fn with_virtual_servers_of(self, other: &Document) -> Document {
+        let mut document = self.without_virtual_servers_of(other);
+        if let Some(Value::Array(servers)) = document.0.get_mut("virtual_server") {
+            servers.extend(other.virtual_servers().cloned());
+        }
+        document
+    }
+
+    pub(crate) fn without_virtual_servers_of(mut self, other: &Document) -> Document {
+        if let Some(Value::Array(servers)) = self.0.get_mut("virtual_server") {
+            servers.retain(|own| {
+                other.virtual_servers().all(|server| server.get("address") != own.get("address"))
+            });
+        }
+        self
+    }
+
+    fn virtual_servers(&self) -> impl Iterator<Item = &Value> {
+        self.0.get("virtual_server").and_then(Value::as_array).into_iter().flatten()
     }
 
     /// The index of the instance that has the wandering VIP.

@@ -4,6 +4,7 @@
 pub mod client;
 pub mod document;
 pub(crate) mod editor;
+pub(crate) mod pool;
 pub mod register;
 pub mod status_poller;
 pub mod web;

@@ -70,6 +70,12 @@ fn a_promised_margin_holds_after_a_dead_service_and_when_a_host_fails_twice() {
 }
 
 #[test]
+fn failing_real_servers_cost_no_request_and_leave_no_client_hanging() {
+    let report = assert_passes(&with_witness(&[Kind::RealServers]));
+    assert_valid(&report, &["real-servers"]);
+}
+
+#[test]
 fn reloads_pauses_and_rollbacks_lose_nothing_when_the_leader_dies() {
     let kinds = [Kind::Reload, Kind::Confirmed, Kind::Unconfirmed, Kind::Pause];
     // With this seed, both changes lose their leader, and no two acts overlap.

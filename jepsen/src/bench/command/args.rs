@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use crate::bench::balancing::{Change, Kind as Forwarding};
-use crate::bench::{checks, migration, overload, pair, removal, rolling};
+use crate::bench::{checks, migration, overload, pair, real_servers, removal, rolling};
 use clap::{Subcommand, ValueEnum};
 use leasehold_lab::cluster::Fault;
 use leasehold_lab::peers::arbiter::Store;
@@ -58,6 +58,16 @@ pub enum Bench {
     Connections {
         #[arg(long, value_delimiter = ',', default_value = "0,10000,100000")]
         connections: Vec<usize>,
+    },
+    /// Measure what clients see when one of two real servers fails, beside keepalived and HAProxy
+    RealServers(real_servers::Options),
+    /// Count broken connections and alerts while healthy real servers lose packets
+    Soak(real_servers::soak::Options),
+    /// Measure the cost and the speed of ending the connections of a dead real server
+    DeadServer {
+        #[arg(long, value_delimiter = ',', default_value = "100,10000",
+            value_parser = clap::value_parser!(u16).range(1..=20_000))]
+        connections: Vec<u16>,
     },
     /// Measure the faults of a pair with an arbiter, beside keepalived
     Pair(Pair),
@@ -188,7 +198,7 @@ pub enum Bench {
         /// Pin the system under test to CPU 0, and the real servers to the other CPUs
         #[arg(long)]
         one_core: bool,
-        /// Make the director also forward traffic to the real servers. Needs a kernel with IPVS
+        /// Make the director also forward traffic to the real servers.
         #[arg(long)]
         held: bool,
     },

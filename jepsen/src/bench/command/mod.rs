@@ -10,8 +10,8 @@ use crate::bench::balancing::{BalancingCluster, Change, LoadResults as Served};
 use crate::bench::writes::{changes, narrow, upgrade};
 use crate::bench::{
     adverts, checks, connections, convergence, crowd, durability, failover, flapping, headline,
-    idle, interfaces, migration, overload, pair, quorum, rates, removal, renewals, rolling, spread,
-    steady, waiting_clients, writes,
+    idle, interfaces, migration, overload, pair, quorum, rates, real_servers, removal, renewals,
+    rolling, spread, steady, waiting_clients, writes,
 };
 use clap::ValueEnum;
 use leasehold_lab::cluster::Fault;
@@ -32,6 +32,9 @@ pub fn run(bench: Bench) -> Result<bool, LabError> {
         }
         Bench::WaitingClients { runs } => print_waiting_clients(&binary, runs),
         Bench::Connections { connections } => print_connections(&binary, &connections),
+        Bench::RealServers(options) => real_servers::run(&binary, &options, print_line),
+        Bench::Soak(options) => real_servers::soak::run(&binary, &options, print_line),
+        Bench::DeadServer { connections } => print_dead_server(&binary, &connections),
         Bench::Pair(args) => print_pair(binary, args),
         Bench::Flapping { seconds, seed } => print_flapping(binary, seed, seconds),
         Bench::Renewals { runs, leader_faults } => {
@@ -52,13 +55,7 @@ pub fn run(bench: Bench) -> Result<bool, LabError> {
             upgrade_under_flows(&from, &binary, &ending, directors, arbiter)
         }
         Bench::Quorum { runs } => print_quorum(&binary, runs),
-        Bench::Durability { rounds, changes } => {
-            let tally = durability::run(binary, rounds, changes, |round, so_far| {
-                println!("round {round}: {so_far:?}");
-            })?;
-            println!("{tally:?}");
-            Ok(tally.lost == 0 && tally.reordered == 0)
-        }
+        Bench::Durability { rounds, changes } => print_durability(binary, rounds, changes),
         Bench::Writes { writers, seconds, bytes } => {
             let span = Duration::from_secs(seconds);
             print_writes(binary, &writes::Plan { writers, span, bytes })
@@ -117,6 +114,29 @@ fn print_connections(binary: &Path, counts: &[usize]) -> Result<bool, LabError> 
         println!("{}", connections::run(binary, count, tickle)?);
     }
     Ok(true)
+}
+
+fn print_line(line: &str) {
+    println!("{line}");
+}
+
+fn print_dead_server(binary: &Path, counts: &[u16]) -> Result<bool, LabError> {
+    println!("{}", connections::dead_server::HEAD);
+    let mut good = true;
+    for count in counts {
+        let (row, are_all_told) = connections::dead_server::run(binary, usize::from(*count))?;
+        good &= are_all_told;
+        println!("{row}");
+    }
+    Ok(good)
+}
+
+fn print_durability(binary: PathBuf, rounds: usize, changes: usize) -> Result<bool, LabError> {
+    let tally = durability::run(binary, rounds, changes, |round, so_far| {
+        println!("round {round}: {so_far:?}");
+    })?;
+    println!("{tally:?}");
+    Ok(tally.lost == 0 && tally.reordered == 0)
 }
 
 fn print_flapping(binary: PathBuf, seed: u64, seconds: u64) -> Result<bool, LabError> {

@@ -1,5 +1,7 @@
 //! Measures what tickles cost with many open connections, and how soon their clients are told.
 
+pub mod dead_server;
+
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::time::Duration;
