@@ -1,4 +1,5 @@
 //! Measures how soon a failed real server is removed, and how soon it is restored after recovery.
+//! A server that stays in the table at weight 0 counts as removed.
 //!
 //! Leasehold and Debian's keepalived check the same real servers at the same time, so both see each
 //! fault at the same instant.

@@ -103,9 +103,10 @@ fn by_ipvsadm(text: &str) -> BTreeSet<Ipv4Addr> {
     text.lines().filter_map(parse_line).collect()
 }
 
-/// Every address that a rule names.
+/// The addresses in the rules that translate. Other rules may name a server that has failed.
 fn by_nft(text: &str) -> BTreeSet<Ipv4Addr> {
-    let words = text.split(|c: char| !c.is_ascii_digit() && c != '.');
+    let rules = text.lines().filter(|line| line.contains(" dnat "));
+    let words = rules.flat_map(|rule| rule.split(|c: char| !c.is_ascii_digit() && c != '.'));
     words.filter_map(|word| word.parse().ok()).collect()
 }
 
@@ -138,7 +139,8 @@ mod tests {
         let ipvsadm = "IP Virtual Server version 1.2.1 (size=4096)\nTCP  10.90.0.100:1001 rr\n  \
                        -> 10.200.0.1:80  Masq    1  0  0\n  -> 10.200.0.2:80  Masq    0  0  0\n";
         assert_eq!(by_ipvsadm(ipvsadm), BTreeSet::from([A]));
-        let nft = "ip daddr 10.90.0.100 tcp dport 1001 dnat ip to 10.200.0.1:80";
+        let nft = "ip daddr 10.90.0.100 tcp dport 1001 dnat ip to 10.200.0.1:80\n\
+                   ip saddr 10.200.0.2 tcp flags rst drop";
         assert!(by_nft(nft).contains(&A) && !by_nft(nft).contains(&B));
         let line = |verb: &str| format!("Sat Nov 21: {verb} service [10.200.0.1]:tcp:80 VS");
         let log = [line("Removing"), line("Adding"), line("Removing")];
