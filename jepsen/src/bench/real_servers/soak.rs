@@ -21,6 +21,7 @@ const HEAD: &str = "| seconds | real servers | frames dropped | broken connectio
 const INSTANCE: &str = "VI_1";
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
 const PORT: u16 = 80;
+const SERVICE: SocketAddr = SocketAddr::new(VIP, PORT);
 const REAL_SERVERS: u8 = 10;
 const CONNECTIONS: usize = 60;
 const RATE: u32 = 50;
@@ -53,13 +54,17 @@ pub fn run(binary: &Path, options: &Options, mut report: impl FnMut(&str)) -> Re
     let earlier_events = real_server_events(&cluster)?.len();
     let epoch = || cluster.instance(INSTANCE).and_then(|entry| entry["epoch"].as_u64());
     let first_epoch = epoch().unwrap_or(0);
+    let open = |activity| Ok(clients::connection(&cluster.client, SERVICE, activity)?.1);
+    let activities = Activity::ALL.into_iter().cycle().take(CONNECTIONS);
+    let connections: Vec<Client<Fate>> = activities.map(open).collect::<Result<_>>()?;
 
     let hosts: Vec<&Host> = servers.iter().map(|(host, _)| host).collect();
     cluster.lan.lose(&directors, &hosts, options.loss)?;
     cluster.lan.lose(&hosts, &directors, options.loss)?;
     let spinners = directors.iter().cycle().take(options.spinners.into());
     let _spinners: Vec<_> = spinners.map(|host| spin(host, options)).collect::<Result<_>>()?;
-    let (broken, requests) = use_service(&cluster.client, Duration::from_secs(options.seconds))?;
+    let span = Duration::from_secs(options.seconds);
+    let (broken, requests) = use_service(&cluster.client, connections, span)?;
 
     let dropped = dropped_frames(&cluster)?;
     let alerts = receiver.alerts().split_off(earlier_alerts);
@@ -100,7 +105,7 @@ fn balance(
         "global.alerts.ntfy = \"http://{}/soak\"\n{}{}",
         receiver.address,
         instance(INSTANCE, 51, &[VIP]),
-        check.virtual_server((VIP, PORT).into(), &addresses, "source_nat = true")
+        check.virtual_server(SERVICE, &addresses, "source_nat = true")
     );
     cluster.apply("toml", &config)?;
     (0..cluster.nodes().len()).try_for_each(|nth| wait_until_up(cluster, nth, addresses.len()))?;
@@ -114,12 +119,12 @@ fn spin(host: &Host, options: &Options) -> Result<Process> {
 }
 
 /// Returns how many of the open connections broke, and the requests.
-fn use_service(client: &Host, span: Duration) -> Result<(usize, Requests)> {
-    let service = SocketAddr::new(VIP, PORT);
-    let open = |activity| Ok(clients::connection(client, service, activity)?.1);
-    let activities = Activity::ALL.into_iter().cycle().take(CONNECTIONS);
-    let connections: Vec<Client<Fate>> = activities.map(open).collect::<Result<_>>()?;
-    let requests = clients::requests(client, service, RATE)?;
+fn use_service(
+    client: &Host,
+    connections: Vec<Client<Fate>>,
+    span: Duration,
+) -> Result<(usize, Requests)> {
+    let requests = clients::requests(client, SERVICE, RATE)?;
     std::thread::sleep(span);
     connections.iter().for_each(Client::end);
     let requests = clients::tally(&requests.finish(), 0);
@@ -157,10 +162,10 @@ impl AlertReceiver {
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_POST(self):
         body = self.rfile.read(int(self.headers['Content-Length']))
-        print('alert:', self.headers['Title'], body, flush=True)
+        print('alert:', body, flush=True)
         self.send_response(200)
         self.end_headers()
-server = socketserver.ThreadingTCPServer(('', 8080), Handler)
+server = socketserver.TCPServer(('', 8080), Handler)
 print('listening', flush=True)
 server.serve_forever()";
 
