@@ -10,7 +10,8 @@ use leasehold_model::{BootNanos, Dataplane, LvsTimeouts};
 
 use crate::ipvs::Ipvs;
 use crate::nftables::{NftError, Nftables};
-use crate::{IpvsSysctl, Owned, RuleTable, ServiceRecord, returning};
+use crate::tickle::ClientConnection;
+use crate::{IpvsSysctl, Owned, RefusalTable, RuleTable, ServiceRecord, expiry};
 
 /// Why services can't be programmed.
 #[derive(Debug, thiserror::Error)]
@@ -56,8 +57,8 @@ pub struct PassResult {
     /// Why connection synchronisation could not be set up, if it failed.
     pub sync_error: Option<String>,
     pub loads: Loads,
-    /// The kernel has persistent services that are not ours.
-    pub others_persist: bool,
+    /// The TCP connections that were ended since the last pass. Their clients do not know yet.
+    pub ended: Vec<ClientConnection>,
     /// IPVS has any services that are not ours.
     pub has_others: bool,
 }
@@ -71,6 +72,7 @@ pub fn clear(record: &Path) -> Result<(), BalancerError> {
     if record.is_empty() {
         return Ok(());
     }
+    expiry::restore(&mut record);
     let (left, unstopped) = match Ipvs::open() {
         Ok(mut ipvs) => {
             let stopped = if record.has(Owned::SyncDaemon) { ipvs.stop_sync() } else { Ok(()) };
@@ -86,10 +88,10 @@ pub fn clear(record: &Path) -> Result<(), BalancerError> {
     if let Some(error) = &unstopped {
         tracing::warn!(%error, "cannot stop the IPVS sync daemon");
     }
-    returning::reconcile(&Table::new(), false, &mut record);
     IpvsSysctl::restore(&[], &mut record);
     crate::sync_pace::reconcile(false, &mut record);
     RuleTable::clear(&mut record);
+    RefusalTable::default().clear(&mut record);
     let noted = record.write(left.into_keys().collect());
     let noted = noted.and_then(|()| record.note(Owned::SyncDaemon, unstopped.is_some()));
     if let Err(error) = noted {
@@ -177,6 +179,15 @@ impl Balancer {
         match self {
             Self::Ipvs(ipvs) => Ok(ipvs.apply(desired, drains, now)?),
             Self::Nftables(nftables) => Ok(nftables.apply(desired)?),
+        }
+    }
+
+    /// Waits until [`apply`](Self::apply) has connections to end, or has ended connections to return.
+    /// Cancelling this loses nothing.
+    pub async fn needs_pass(&self) {
+        match self {
+            Self::Ipvs(ipvs) => ipvs.listing_finished().await,
+            Self::Nftables(nftables) => nftables.connections_ended().await,
         }
     }
 

@@ -4,10 +4,11 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use leasehold_dataplane_core::service::{Flow, Key, Loads, Table, unservable};
+use leasehold_dataplane_core::service::{Flow, FlowState, Key, Loads, Table, unservable};
 use leasehold_model::Protocol;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 use netlink_packet_netfilter::conntrack::{
@@ -19,16 +20,14 @@ use netlink_packet_netfilter::{
 };
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_NETFILTER;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 use crate::netfilter::request;
+use crate::tickle::ClientConnection;
 
 const SEARCH_INTERVAL: Duration = Duration::from_secs(2);
 /// Periodic searches use at most `1 / SEARCH_SHARE` of a processor.
 const SEARCH_SHARE: u32 = 100;
-
-/// `TCP_CONNTRACK_ESTABLISHED`.
-const ESTABLISHED: ProtoInfoTCP = ProtoInfoTCP::State(3);
 
 /// The thread ends when this is dropped.
 #[derive(Debug)]
@@ -36,6 +35,9 @@ pub(crate) struct Conntrack {
     table: watch::Sender<Table>,
     search_now: mpsc::SyncSender<()>,
     loads: watch::Receiver<Loads>,
+    ended: mpsc::Receiver<Vec<ClientConnection>>,
+    /// Signalled when there is something to [take](Self::take_ended).
+    pub(crate) has_ended: Arc<Notify>,
 }
 
 impl Conntrack {
@@ -43,10 +45,18 @@ impl Conntrack {
         let ((table, tables), (found, loads)) =
             (watch::channel(Table::new()), watch::channel(Loads::default()));
         let (search_now, requests) = mpsc::sync_channel(1);
+        let (sender, ended) = mpsc::channel();
+        let has_ended = Arc::new(Notify::new());
+        let signal = has_ended.clone();
+        let report = move |connections| {
+            if sender.send(connections).is_ok() {
+                signal.notify_one();
+            }
+        };
         std::thread::Builder::new()
             .name("conntrack".to_owned())
-            .spawn(move || run(&tables, &requests, &found))?;
-        Ok(Self { table, search_now, loads })
+            .spawn(move || run(&tables, &requests, &found, report))?;
+        Ok(Self { table, search_now, loads, ended, has_ended })
     }
 
     /// Call this after the kernel has got `table`.
@@ -56,10 +66,20 @@ impl Conntrack {
             table.keys().any(|key| !matches!(key, Key::Address { protocol: Protocol::Tcp, .. }))
         };
         let before = self.table.send_replace(table);
-        if has_udp(&before) || has_udp(&self.table.borrow()) {
+        let table = self.table.borrow();
+        let has_lost_server = table.iter().any(|(key, service)| {
+            !service.quiescent.is_empty()
+                && before.get(key).is_none_or(|was| was.quiescent != service.quiescent)
+        });
+        if has_lost_server || has_udp(&before) || has_udp(&table) {
             // If the channel is full, a search is due anyway.
             let _ = self.search_now.try_send(());
         }
+    }
+
+    /// The TCP connections whose entries were deleted since the last call.
+    pub(crate) fn take_ended(&self) -> Vec<ClientConnection> {
+        self.ended.try_iter().flatten().collect()
     }
 
     /// The open connections at the last search.
@@ -72,11 +92,16 @@ fn run(
     table: &watch::Receiver<Table>,
     requests: &mpsc::Receiver<()>,
     found: &watch::Sender<Loads>,
+    report_ended: impl Fn(Vec<ClientConnection>),
 ) {
     let (mut before, mut pause, mut is_logged) = (Table::new(), SEARCH_INTERVAL, false);
     while requests.recv_timeout(pause) != Err(RecvTimeoutError::Disconnected) {
         let (begun, current) = (Instant::now(), table.borrow().clone());
-        let result = search(table, &before);
+        let mut ended = Vec::new();
+        let result = search(table, &before, &mut ended);
+        if !ended.is_empty() {
+            report_ended(ended);
+        }
         pause = SEARCH_INTERVAL.max(begun.elapsed() * SEARCH_SHARE);
         match result {
             Ok(loads) => {
@@ -85,7 +110,7 @@ fn run(
             }
             Err(_) if is_logged => {}
             Err(error) => {
-                tracing::warn!(%error, "cannot search the conntrack table, so UDP clients may stay with a dead real server");
+                tracing::warn!(%error, "cannot search the conntrack table, so clients may stay with a dead real server");
                 found.send_modify(|loads| loads.search_interval = Duration::MAX);
                 is_logged = true;
             }
@@ -94,7 +119,11 @@ fn run(
 }
 
 /// Judges each flow by the newest table, because a real server may come up meanwhile.
-fn search(table: &watch::Receiver<Table>, before: &Table) -> io::Result<Loads> {
+fn search(
+    table: &watch::Receiver<Table>,
+    before: &Table,
+    ended: &mut Vec<ClientConnection>,
+) -> io::Result<Loads> {
     let mut loads = Loads::default();
     if table.borrow().is_empty() && before.is_empty() {
         return Ok(loads);
@@ -113,7 +142,7 @@ fn search(table: &watch::Receiver<Table>, before: &Table) -> io::Result<Loads> {
                 loads.replied.insert(server.0);
             }
             let load = loads.by_server.entry(server).or_default();
-            if entry.iter().any(is_established) {
+            if flow.protocol == Protocol::Tcp && flow.state == FlowState::Established {
                 load.active += 1;
             } else {
                 load.inactive += 1;
@@ -122,6 +151,7 @@ fn search(table: &watch::Receiver<Table>, before: &Table) -> io::Result<Loads> {
         if !flow.is_stale(&table.borrow(), before) {
             return Ok(());
         }
+        ended.extend(flow.waiting_client());
         // The whole entry includes its zone and its id, which a newer flow does not match.
         let delete = NetfilterMessage::new(message.header, ConntrackMessage::Delete(entry));
         match request(&writer, delete, NLM_F_ACK, |reply| reply.map(drop)) {
@@ -136,16 +166,29 @@ fn has_reply(attribute: &ConntrackAttribute) -> bool {
     matches!(attribute, ConntrackAttribute::CtaStatus(status) if status.contains(Status::SeenReply))
 }
 
-fn is_established(attribute: &ConntrackAttribute) -> bool {
-    let ConntrackAttribute::CtaProtoInfo(info) = attribute else { return false };
-    matches!(&info[..], [ProtoInfo::TCP(tcp)] if tcp.contains(&ESTABLISHED))
+/// The state of a TCP entry, by its `TCP_CONNTRACK_*` number.
+fn tcp_state(attribute: &ConntrackAttribute) -> Option<FlowState> {
+    let ConntrackAttribute::CtaProtoInfo(info) = attribute else { return None };
+    let [ProtoInfo::TCP(tcp)] = &info[..] else { return None };
+    tcp.iter().find_map(|field| {
+        let ProtoInfoTCP::State(number) = field else { return None };
+        Some(match number {
+            1 => FlowState::Unanswered,
+            2 => FlowState::Opening,
+            3 => FlowState::Established,
+            4 | 5 => FlowState::HalfClosed,
+            _ => FlowState::Closed,
+        })
+    })
 }
 
 fn flow(entry: &[ConntrackAttribute]) -> Option<Flow> {
     use ConntrackAttribute::{CtaTupleOrig, CtaTupleReply};
     let [CtaTupleOrig(original), CtaTupleReply(reply), ..] = entry else { return None };
-    let ((protocol, _, destination), (_, translated, _)) = (parse(original)?, parse(reply)?);
-    Some(Flow { protocol, destination, translated })
+    let (protocol, client, destination) = parse(original)?;
+    let (_, translated, _) = parse(reply)?;
+    let state = entry.iter().find_map(tcp_state).unwrap_or(FlowState::Established);
+    Some(Flow { protocol, state, client, destination, translated })
 }
 
 /// Protocol, source and destination. The patterns have the order in which the kernel writes the

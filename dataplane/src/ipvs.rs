@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::Command;
 
 use leasehold_dataplane_core::service::{
-    Drains, Existing, ExistingServer, Key, Load, Loads, Op, Put, Server, Settings, Stickiness,
-    Sync, Table, Traffic, diff,
+    Drains, Existing, ExistingServer, Expiry, Key, Load, Loads, Op, Put, Removals, Server,
+    Settings, Stickiness, Sync, Table, Traffic, diff,
 };
 use leasehold_ipvs::{
     Checksum, Client, Destination, DestinationStatus, Encapsulation, Error, Flags, Persistence,
@@ -18,7 +18,9 @@ use leasehold_model::{
 };
 
 use crate::balancer::{DesiredServices, Failures, PassResult};
+use crate::ipvs_listing::Listing;
 use crate::run::{LIMIT, run};
+use crate::{ServiceRecord, expiry};
 
 /// The IPVS backend of this network namespace.
 #[derive(Debug)]
@@ -28,6 +30,8 @@ pub struct Ipvs {
     timeouts_error: Option<String>,
     /// Services that are confirmed to be gone from the kernel, and have not been added again.
     absent: BTreeSet<Key>,
+    removals: Removals,
+    listing: Listing,
 }
 
 /// Whether this kernel has IPVS, or could load its module. Does not load the module.
@@ -45,7 +49,39 @@ impl Ipvs {
     /// # Errors
     /// If this kernel has no IPVS.
     pub fn open() -> Result<Self, Error> {
-        Ok(Self { client: Client::open()?, timeouts_error: None, absent: BTreeSet::new() })
+        Ok(Self {
+            client: Client::open()?,
+            timeouts_error: None,
+            absent: BTreeSet::new(),
+            removals: Removals::default(),
+            listing: Listing::default(),
+        })
+    }
+
+    /// Sets the sysctls that move clients off the real servers of `table`. Call it before each pass.
+    /// `record` must list our services. Returns a warning for each sysctl that could not be set.
+    ///
+    /// # Errors
+    /// If the kernel cannot be reached.
+    pub fn set_expiry(
+        &mut self,
+        table: &Table,
+        nodest_conn: bool,
+        record: &mut ServiceRecord,
+    ) -> Result<Vec<String>, Error> {
+        let mut others = self.client.services()?;
+        others.retain(|status| !record.keys().contains(&key(status.service.id)));
+        let affected = Expiry {
+            nodest_conn: !others.is_empty(),
+            quiescent_template: others.iter().any(|status| status.service.persistence.is_some()),
+        };
+        let is_persistent = table.values().any(|service| service.settings.persistence.is_some());
+        let needed = Expiry { nodest_conn, quiescent_template: is_persistent };
+        Ok(expiry::reconcile(needed, affected, record))
+    }
+
+    pub(crate) async fn listing_finished(&self) {
+        self.listing.finished.notified().await;
     }
 
     /// Creates and updates services: see [`crate::Balancer::apply`].
@@ -60,12 +96,13 @@ impl Ipvs {
         let there = self.client.services()?;
         let is_other = |key: &Key| !desired.table.contains_key(key) && !desired.owned.contains(key);
         let has_others = there.iter().any(|status| is_other(&key(status.service.id)));
-        let others_persist = there.iter().any(|status| {
-            status.service.persistence.is_some() && is_other(&key(status.service.id))
-        });
         let before = self.read_of(there, |key| desired.table.contains_key(key))?;
-        let none = BTreeSet::new();
-        let ops = diff(desired.table, &before, &none, drains, now, desired.drain_for);
+        self.removals.expiry = expiry::read();
+        self.removals.handle_table(desired.table);
+        let ended = self.listing.take_result().map_or_else(Vec::new, |listed| {
+            self.removals.handle_flows(desired.table, &listed.servers, &listed.flows)
+        });
+        let ops = diff(desired.table, &before, &self.removals, drains, now, desired.drain_for);
         let mut failures = self.execute(&ops)?;
         if !failures.is_empty() {
             // A dump is not atomic: during a concurrent change, a service may be listed twice or
@@ -74,7 +111,7 @@ impl Ipvs {
             let table = desired.table.iter().filter(|(key, _)| failures.contains_key(*key));
             let table = table.map(|(key, service)| (*key, service.clone())).collect();
             let mut fresh = Drains::default();
-            let ops = diff(&table, &now_there, &none, &mut fresh, now, desired.drain_for);
+            let ops = diff(&table, &now_there, &self.removals, &mut fresh, now, desired.drain_for);
             failures = self.execute(&ops)?;
         }
         // Start sync last, because the kernel rejects mixed-family services while a sync daemon
@@ -85,7 +122,8 @@ impl Ipvs {
             service.servers.iter().map(|server| ((*key, server.address), server.load))
         });
         let loads = Loads { by_server: by_server.collect(), has_traffic: true, ..Loads::default() };
-        Ok(PassResult { failures, sync_error: unsynced, loads, others_persist, has_others })
+        self.listing.start(self.removals.undecided(desired.table, &loads).collect());
+        Ok(PassResult { failures, sync_error: unsynced, loads, ended, has_others })
     }
 
     /// Removes unwanted services: see [`crate::Balancer::remove_stale`].
@@ -105,7 +143,7 @@ impl Ipvs {
             gone.iter().map(|key| Request::DeleteService(id(*key))).collect();
         self.absent.retain(|key| owned.contains(key));
         let mut failures = Failures::new();
-        for refusal in self.client.apply(&requests)? {
+        for refusal in self.send(&requests)? {
             if !is_absence(&refusal) {
                 failures.insert(gone[refusal.index], refusal.to_string());
             }
@@ -161,11 +199,20 @@ impl Ipvs {
         }
         let requests: Vec<Request> = ops.iter().map(request).collect();
         let mut failures = Failures::new();
-        for refusal in self.client.apply(&requests)? {
+        for refusal in self.send(&requests)? {
             // Keep the first error: if a service is refused, its real servers fail as a result.
             failures.entry(ops[refusal.index].key()).or_insert_with(|| refusal.to_string());
         }
         Ok(failures)
+    }
+
+    /// While a service or real server is removed or rebuilt, its connections must not expire.
+    fn send(&mut self, requests: &[Request]) -> Result<Vec<Refusal>, Error> {
+        let is_weight = |request: &Request| matches!(request, Request::SetDestination(..));
+        if requests.iter().all(is_weight) {
+            return self.client.apply(requests);
+        }
+        expiry::suspended(|| self.client.apply(requests))
     }
 
     /// Sets the timeouts. A refusal is logged and does not block the services.
@@ -274,7 +321,6 @@ fn request(op: &Op) -> Request {
     match op {
         Op::Service(Put::New, key, settings) => Request::AddService(service(*key, settings)),
         Op::Service(Put::Changed, key, settings) => Request::SetService(service(*key, settings)),
-        Op::RemoveService(key) => Request::DeleteService(id(*key)),
         Op::Server(Put::New, key, server) => Request::AddDestination(id(*key), destination(server)),
         Op::Server(Put::Changed, key, server) => {
             Request::SetDestination(id(*key), destination(server))

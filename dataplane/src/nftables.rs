@@ -111,9 +111,13 @@ impl Nftables {
             failures,
             sync_error: unsynced,
             loads: self.loads(desired.table),
-            others_persist: false,
+            ended: self.conntrack.take_ended(),
             has_others: false,
         })
+    }
+
+    pub(crate) async fn connections_ended(&self) {
+        self.conntrack.has_ended.notified().await;
     }
 
     fn loads(&mut self, table: &Table) -> Loads {

@@ -35,20 +35,24 @@ const NAMESPACE: &str = "/proc/self/ns/net";
 pub enum Owned {
     SyncDaemon,
     SyncPace,
+    ExpireNodestConn,
     ExpireTemplates,
     SloppyTcp,
     Conntrack,
     RuleTable,
+    RefusalTable,
 }
 
 impl Owned {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 8] = [
         Self::SyncDaemon,
         Self::SyncPace,
+        Self::ExpireNodestConn,
         Self::ExpireTemplates,
         Self::SloppyTcp,
         Self::Conntrack,
         Self::RuleTable,
+        Self::RefusalTable,
     ];
 
     /// The line in the file. A sysctl has its name in `net.ipv4.vs`.
@@ -56,10 +60,12 @@ impl Owned {
         match self {
             Self::SyncDaemon => "sync daemon",
             Self::SyncPace => "sync_threshold",
+            Self::ExpireNodestConn => "expire_nodest_conn",
             Self::ExpireTemplates => "expire_quiescent_template",
             Self::SloppyTcp => "sloppy_tcp",
             Self::Conntrack => "conntrack",
             Self::RuleTable => "rule table",
+            Self::RefusalTable => "refusal table",
         }
     }
 }

@@ -77,6 +77,15 @@ impl Sources {
         Ok(socket)
     }
 
+    /// The source address of a check of `to`. `None` without a route, and if `to` is this machine.
+    pub(crate) fn towards(&self, to: SocketAddr) -> Option<IpAddr> {
+        let picked = self.picked(&Source::default(), to).filter(|picked| *picked != to.ip())?;
+        match self.table.borrow().choose(picked, to.ip()) {
+            SourceChoice::Own(own) => Some(own),
+            SourceChoice::Kernel | SourceChoice::OnlyVip { .. } => Some(picked),
+        }
+    }
+
     fn choose(&self, source: &Source, to: SocketAddr) -> SourceChoice {
         let table = self.table.borrow().clone();
         if !table.has_vips(Family::of(to.ip())) {

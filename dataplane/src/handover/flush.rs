@@ -17,7 +17,7 @@ use leasehold_model::{BootNanos, SyncDaemon};
 
 use super::HandoverError;
 use super::progress::{multicasts_sent, wait_while};
-use crate::{ipvs, sync_pace};
+use crate::{expiry, ipvs, sync_pace};
 
 /// The address of the service and its flows. Every service at this address is ours.
 const FILLER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 88, 48, 1));
@@ -77,6 +77,6 @@ fn open_flows(to: SocketAddr, flows: usize) -> io::Result<()> {
 }
 
 fn apply(client: &mut Client, requests: &[Request]) -> Result<(), HandoverError> {
-    let refusal = client.apply(requests)?.into_iter().next();
+    let refusal = expiry::suspended(|| client.apply(requests))?.into_iter().next();
     refusal.map_or(Ok(()), |refusal| Err(HandoverError::Refused(refusal)))
 }

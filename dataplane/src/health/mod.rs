@@ -7,6 +7,7 @@ mod awake;
 mod datagram;
 mod dns;
 mod http;
+mod overlap;
 mod ping;
 mod smtp;
 mod tcp;
@@ -15,14 +16,19 @@ mod udp;
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use leasehold_model::{Check, CheckKind, FileCheck, MiscCheck, Source};
 
 use crate::Sources;
+use overlap::Overlap;
 
 pub use dns::DnsError;
 pub use http::{HttpError, HttpFault};
+pub use ping::ping_host;
 pub use smtp::SmtpError;
 pub use tls::{TlsFault, tls_connector};
 pub use udp::UdpError;
@@ -55,6 +61,18 @@ impl CheckError {
     pub fn is_verdict(&self) -> bool {
         !matches!(self, Self::Unknown(..))
     }
+
+    /// Whether the error shows that the probed host has sent something.
+    fn is_answer(&self) -> bool {
+        match self {
+            Self::Connect(_, error) => error.kind() == io::ErrorKind::ConnectionRefused,
+            Self::Dns(error) => matches!(error, DnsError::Code(..)),
+            Self::Udp(_) => true,
+            // The handshake decides.
+            Self::Tls(..) | Self::Http(_) | Self::Smtp(_) => false,
+            Self::Unknown(..) | Self::Timeout(..) => false,
+        }
+    }
 }
 
 /// A check that runs a program or reads a file instead of using the network.
@@ -69,6 +87,8 @@ pub enum LocalCheck<'a> {
 pub struct Prober {
     target: Target,
     protocol: Protocol,
+    /// The probes go to the real server's own host.
+    is_direct: bool,
 }
 
 #[derive(Debug)]
@@ -109,8 +129,10 @@ impl Prober {
             source: check.source.clone(),
             sources: Sources::default(),
             limit: Duration::from_millis(u64::from(check.connect_timeout_ms)),
+            overlap: Overlap::of(check),
+            has_answered: Arc::default(),
         };
-        Ok(Self { target, protocol })
+        Ok(Self { target, protocol, is_direct: address.ip() == real.ip() })
     }
 
     /// Keeps probes from using the VIPs in `sources` as their source address.
@@ -126,15 +148,32 @@ impl Prober {
     /// # Errors
     /// If the reply is wrong or late; [`CheckError::Unknown`] if the probe failed locally.
     pub async fn probe(&self) -> Result<(), CheckError> {
+        let target = &self.target;
+        target.has_answered.store(false, Relaxed);
         // Boxed, so that a TCP check does not need the memory for the other protocols' buffers.
-        match &self.protocol {
-            Protocol::Tcp(handshake) => handshake.probe(&self.target).await,
-            Protocol::Http(pages) => Box::pin(pages.probe(&self.target)).await,
-            Protocol::Smtp(hosts) => Box::pin(hosts.probe(&self.target)).await,
-            Protocol::Dns(lookup) => Box::pin(lookup.probe(&self.target)).await,
-            Protocol::Udp(exchange) => Box::pin(exchange.probe(&self.target)).await,
-            Protocol::Ping => Box::pin(ping::probe(&self.target)).await,
-        }
+        let result = match &self.protocol {
+            Protocol::Tcp(handshake) => handshake.probe(target).await,
+            Protocol::Http(pages) => Box::pin(overlap::watched(target, pages.probe(target))).await,
+            Protocol::Smtp(hosts) => Box::pin(hosts.probe(target)).await,
+            Protocol::Dns(lookup) => {
+                Box::pin(overlap::first(target, || lookup.probe(target))).await
+            }
+            Protocol::Udp(exchange) => Box::pin(exchange.probe(target)).await,
+            Protocol::Ping => Box::pin(overlap::first(target, || ping::probe(target))).await,
+        };
+        let is_answer = match &result {
+            // A UDP check may pass without a reply.
+            Ok(()) => !matches!(self.protocol, Protocol::Udp(_)),
+            Err(error) => error.is_answer(),
+        };
+        target.has_answered.fetch_or(is_answer, Relaxed);
+        result
+    }
+
+    /// Whether the real server's host sent anything during the last probe, even if the probe failed.
+    #[must_use]
+    pub fn has_answered(&self) -> bool {
+        self.is_direct && self.target.has_answered.load(Relaxed)
     }
 }
 
@@ -145,6 +184,9 @@ struct Target {
     source: Source,
     sources: Sources,
     limit: Duration,
+    overlap: Option<Overlap>,
+    /// A handshake of the current probe has succeeded, or a reply has come.
+    has_answered: Arc<AtomicBool>,
 }
 
 impl Target {

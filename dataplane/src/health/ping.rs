@@ -10,15 +10,35 @@ use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 
 use leasehold_dataplane_core::health::wire::echo::{Echo, Family, NONCE, without_ip_header};
+use leasehold_dataplane_core::health::{PING_ROUND, Ping};
+use leasehold_model::Source;
 use nix::sys::socket::{MsgFlags, recvmsg};
 use socket2::{Protocol, SockFilter, Type};
 
 use super::datagram::Datagrams;
 use super::{CheckError, Target};
+use crate::Sources;
 use crate::socket_filter::{ACCEPT, DROP, unless};
 
 /// The buffer size: an IPv4 header with all options, an echo reply, and a byte to detect excess.
 const PACKET_MAX: usize = 60 + 8 + NONCE + 1;
+
+/// Pings a real server's host once. `None` if this machine could not.
+pub async fn ping_host(address: SocketAddr, sources: &Sources) -> Option<Ping> {
+    let target = Target {
+        address,
+        source: Source::default(),
+        sources: sources.clone(),
+        limit: PING_ROUND,
+        overlap: None,
+        has_answered: Default::default(),
+    };
+    let link = sources.towards(address);
+    match probe(&target).await {
+        Err(error) if !error.is_verdict() => None,
+        result => Some(Ping { host: address.ip(), link, is_answered: result.is_ok() }),
+    }
+}
 
 /// Sends an echo request and waits for the reply. Replies to other requests are ignored, because
 /// they could make a real server that does not respond look healthy.

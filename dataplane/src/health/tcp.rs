@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
-use super::{CheckError, Target};
+use super::{CheckError, Target, awake, overlap};
 
 /// How long to wait for the real server to close its side of the connection. This delays the
 /// verdict.
@@ -34,7 +34,7 @@ impl Handshake {
         }
         // A failure leaves this at 0, since another program may be listening afterwards.
         let left = self.quick_closes_left.swap(0, Relaxed);
-        let stream = connect_from(open(target)?, target).await?;
+        let stream = connect_with(target, |_| Ok(())).await?;
         if left > 0 {
             self.quick_closes_left.store(left - 1, Relaxed);
         } else if let Ok(Ok(0)) = timeout(CLOSE_TIMEOUT, close(stream)).await {
@@ -60,17 +60,24 @@ async fn close(mut stream: TcpStream) -> io::Result<usize> {
 /// Dropping the stream sends RST, so no state lingers here (`TIME_WAIT`) or on the server
 /// (`FIN_WAIT2`), however many checks there are.
 pub(super) async fn connect(target: &Target) -> Result<TcpStream, CheckError> {
-    let socket = open(target)?;
-    socket.set_zero_linger().map_err(|error| target.unknown(error))?;
-    connect_from(socket, target).await
+    connect_with(target, TcpSocket::set_zero_linger).await
 }
 
-fn open(target: &Target) -> Result<TcpSocket, CheckError> {
-    let socket = target.sources.open(&target.source, target.address, Type::STREAM, None);
-    Ok(TcpSocket::from_std_stream(socket.map_err(|error| target.unknown(error))?.into()))
-}
-
-async fn connect_from(socket: TcpSocket, target: &Target) -> Result<TcpStream, CheckError> {
-    let step = async { socket.connect(target.address).await.map_err(|error| target.failed(error)) };
-    target.within(step).await
+async fn connect_with(
+    target: &Target,
+    prepare: fn(&TcpSocket) -> io::Result<()>,
+) -> Result<TcpStream, CheckError> {
+    let limit = target.overlap.map_or(target.limit, |overlap| overlap.handshake);
+    let attempt = || async {
+        let unknown = |error| target.unknown(error);
+        let socket = target.sources.open(&target.source, target.address, Type::STREAM, None);
+        let socket = TcpSocket::from_std_stream(socket.map_err(unknown)?.into());
+        prepare(&socket).map_err(unknown)?;
+        let connected = awake::within(limit, socket.connect(target.address)).await;
+        let connected = connected.ok_or(CheckError::Timeout(target.address, limit))?;
+        connected.map_err(|error| target.failed(error))
+    };
+    let stream = overlap::first(target, attempt).await?;
+    target.has_answered.store(true, Relaxed);
+    Ok(stream)
 }

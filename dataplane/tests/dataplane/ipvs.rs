@@ -13,9 +13,7 @@ use leasehold_dataplane::ipvs::{Ipvs, key};
 use leasehold_dataplane::service::{
     Drains, Key, Server, Service, Settings, Stickiness, Sync, Table,
 };
-use leasehold_dataplane::{
-    Balancer, DesiredServices, Owned, PassResult, ServiceRecord, clear, returning,
-};
+use leasehold_dataplane::{Balancer, DesiredServices, Owned, PassResult, ServiceRecord, clear};
 use leasehold_ipvs::{Client, Connection, Kind, SyncSender, Synced};
 use leasehold_lab::vm::with_module;
 use leasehold_lab::{Host, LabError, Lan, Result, until};
@@ -80,8 +78,14 @@ fn table(names: &[&str]) -> Table {
     let address = "10.9.0.1:80".parse().expect("an address");
     let server = Server { address, forward: Forward::Nat, weight: 1, upper: 0, lower: 0 };
     let servers = vec![server];
-    let service =
-        Service { group: GroupId(1), port_set: None, settings, servers, failed: Vec::new() };
+    let service = Service {
+        group: GroupId(1),
+        port_set: None,
+        settings,
+        servers,
+        quiescent: [].into(),
+        hides_refusals_at: None,
+    };
     names.iter().map(|name| (named(name), service.clone())).collect()
 }
 
@@ -290,8 +294,9 @@ fn a_client_with_persistence_leaves_a_real_server_of_weight_0() -> Result<()> {
         let folder = tempfile::tempdir().map_err(any)?;
         let path = folder.path().join("services");
         let mut record = ServiceRecord::open(&path).map_err(any)?;
-        let others_persist = pass.put(&mut balancer)?.others_persist;
-        assert_eq!(returning::reconcile(&pass.table, others_persist, &mut record), None);
+        let mut ipvs = Ipvs::open().map_err(any)?;
+        assert!(ipvs.set_expiry(&pass.table, false, &mut record).map_err(any)?.is_empty());
+        pass.put(&mut balancer)?;
 
         let first = chosen_server()?;
         assert_eq!(chosen_server()?, first, "it comes back");

@@ -2,6 +2,7 @@
 
 mod by_commands;
 mod checks;
+mod failing_servers;
 mod handover;
 mod host_libraries;
 mod ipvsadm;

@@ -29,7 +29,7 @@ fn restart_real_server(case: &Case, cluster: &Cluster, real: &mut RealServer) ->
     let (mut answered, mut failed) = (0, 0);
     let stopped = Instant::now();
     real.stop();
-    cluster.wait_longer_for("the real server to be removed", LATER, || {
+    cluster.wait_longer_for("the real server to be out", LATER, || {
         let count = if ask(client, case.vip).is_some() { &mut answered } else { &mut failed };
         *count += 1;
         let holder = cluster.holder(case.instance)?;
@@ -44,7 +44,7 @@ fn restart_real_server(case: &Case, cluster: &Cluster, real: &mut RealServer) ->
     let holder = wait_for_holders_table(cluster, case.instance, &case.table)?;
     let returned = started.elapsed();
     println!(
-        "{}: nginx of {gone} stopped, {gone} removed after {removed:.1?} ({answered} requests \
+        "{}: nginx of {gone} stopped, {gone} out after {removed:.1?} ({answered} requests \
          answered meanwhile, {failed} failed), all 6 after that answered; nginx started, {gone} \
          back after {returned:.1?}",
         case.file
@@ -124,7 +124,7 @@ fn tunnels_by_weighted_round_robin() -> Result<()> {
             instance: "VI_1",
             vip: "192.168.1.184",
             table: rows(&[service, near, far[0], far[1]]),
-            without_first: rows(&[service, near, far[1]]),
+            without_first: rows(&[service, near, (far[0].0, "Tunnel", "0"), far[1]]),
         };
         let mut cluster = start(&case, "192.168.1.0/24", "eth1")?;
         let back = Lan::new("back", "192.168.56.0/24", None)?;
@@ -166,7 +166,7 @@ fn direct_by_least_connections() -> Result<()> {
             instance: "VI_1",
             vip: "192.168.188.120",
             table: rows(&[service, real[0], real[1]]),
-            without_first: rows(&[service, real[1]]),
+            without_first: rows(&[service, (real[0].0, "Route", "0"), real[1]]),
         };
         let mut cluster = start(&case, "192.168.188.0/24", "eth0")?;
         let mut real = start_real_servers(&cluster, case.vip, [107, 110])?;
@@ -189,8 +189,6 @@ fn direct_and_persistent() -> Result<()> {
             instance: "Group_LVS_1",
             vip: "10.0.0.100",
             table: rows(&[service, ("10.0.0.80:80", "Route", "3"), other]),
-            // The failed real server stays in the table with weight 0, so it gets no new
-            // connections.
             without_first: rows(&[service, ("10.0.0.80:80", "Route", "0"), other]),
         };
         let mut cluster = start(&case, "10.0.0.0/24", "eth0")?;
@@ -227,7 +225,7 @@ fn direct_by_round_robin() -> Result<()> {
             instance: "VI_1",
             vip: "192.168.1.100",
             table: rows(&[service, real[0], real[1]]),
-            without_first: rows(&[service, real[1]]),
+            without_first: rows(&[service, (real[0].0, "Route", "0"), real[1]]),
         };
         let mut cluster = start(&case, "192.168.1.0/24", "enp0s3")?;
         let mut real = start_real_servers(&cluster, case.vip, [11, 12])?;

@@ -9,6 +9,7 @@ mod checker;
 mod damper;
 mod events;
 mod finding;
+mod hosts;
 mod probe_result;
 mod state;
 mod suspend;
@@ -24,6 +25,7 @@ pub use checker::Checker;
 pub use damper::Damper;
 pub use events::{Cause, Event, Facts, Reporter, Subject};
 pub use finding::{CheckState, Finding, Findings};
+pub use hosts::{Evidence, Hosts, PING_ROUND, Ping};
 pub use probe_result::{Adjustment, Effect, ProbeResult};
 pub use state::{Effective, RealServerState};
 pub use suspend::{served, suspended};
@@ -47,5 +49,5 @@ pub fn is_alpha(server: &VirtualServer, real: &RealServer, check: &Check) -> boo
 
 /// Whether the real server has a check that must pass before the server is up.
 fn has_alpha(server: &VirtualServer, real: &RealServer) -> bool {
-    real.checks.iter().any(|check| is_alpha(server, real, check))
+    server.checks_of(real).any(|check| is_alpha(server, real, &check))
 }

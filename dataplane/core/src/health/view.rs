@@ -1,7 +1,8 @@
 //! One director's view of all real servers: which are up, and whether each quorum is met.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use leasehold_model::{BootNanos, Config, Keyed, Overrides, RealServer, Sorted, VirtualServer};
 
@@ -23,6 +24,8 @@ pub struct Health {
     pub(super) servers: Sorted<VirtualServerHealth>,
     /// When the hold of each damped real server ends.
     pub(super) holds: BTreeSet<(BootNanos, Name, SocketAddr)>,
+    /// See [`super::Hosts`].
+    dead_hosts: Arc<BTreeSet<IpAddr>>,
 }
 
 /// The health of one virtual server and its real servers.
@@ -64,7 +67,7 @@ impl Keyed for VirtualServerHealth {
 
 impl RealServerHealth {
     fn new(server: &VirtualServer, real: &RealServer, others_serve: bool) -> Self {
-        let pending = others_serve && !real.checks.is_empty();
+        let pending = others_serve && server.is_checked(real);
         let up = !pending && !has_alpha(server, real);
         Self { finding: Finding::default(), up, pending, damper: None, counted: 0 }
     }
@@ -190,6 +193,25 @@ impl Health {
     /// The virtual servers whose health differs from `before`.
     pub fn changed_since<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = Name> {
         self.servers.since(&before.servers).map(|change| change.key)
+    }
+
+    /// Whether the same hosts are dead. [`changed_since`](Self::changed_since) leaves that out.
+    #[must_use]
+    pub fn has_same_dead_hosts(&self, before: &Self) -> bool {
+        self.dead_hosts == before.dead_hosts
+    }
+
+    /// Replaces the dead hosts. Returns whether they have changed.
+    pub fn handle_dead_hosts(&mut self, hosts: BTreeSet<IpAddr>) -> bool {
+        let has_changed = *self.dead_hosts != hosts;
+        self.dead_hosts = Arc::new(hosts);
+        has_changed
+    }
+
+    /// Whether the host of the real server at `address` is dead.
+    #[must_use]
+    pub fn is_dead(&self, address: SocketAddr) -> bool {
+        self.dead_hosts.contains(&address.ip())
     }
 
     /// Forgets the virtual servers `names`, which were removed from the configuration.

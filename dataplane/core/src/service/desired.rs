@@ -1,14 +1,17 @@
 //! The desired kernel table, derived only from configuration, leases and health.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
 use leasehold_model::{
-    Config, Family, Forward, GroupId, Overrides, RealServer, Scheduler, SorryServer, VirtualServer,
+    Config, EndConnections, Family, Forward, GroupId, Override, Overrides, RealName, RealServer,
+    Scheduler, SorryServer, VirtualServer,
 };
 
 use crate::health::{Health, RealServerState};
 
-use super::{Key, Server, Service, Settings, Stickiness};
+use super::refusals::hidden_at;
+use super::{Ending, Key, Quiescent, Server, Service, Settings, Stickiness, Transport};
 
 pub type Table = BTreeMap<Key, Service>;
 
@@ -29,17 +32,7 @@ pub fn desired(
     }
     let homes = config.vip_index();
     for server in &config.virtual_servers {
-        let mut servers = servers(server, health, overrides);
-        let serving: BTreeSet<_> = servers.iter().map(|entry| entry.address).collect();
-        // An unproven server is not failed: it may still have connections from earlier.
-        let failed = server.real_servers.iter().filter(|real| {
-            !serving.contains(&real.address)
-                && health.effective(server, real, overrides).state != RealServerState::Unproven
-        });
-        let failed: Vec<_> = failed.map(|real| server.destination(real.address)).collect();
-        for entry in &mut servers {
-            entry.address = server.destination(entry.address);
-        }
+        let pool = Pool::of(server, health, overrides);
         for (service_match, instance) in homes.of_server(server) {
             let group = instance.and_then(|name| groups.get(name));
             let Some(group) = group.copied().filter(|group| open.contains(group)) else { continue };
@@ -48,8 +41,9 @@ pub fn desired(
                 group,
                 port_set: server.port_set(),
                 settings: settings(server, key.family()),
-                servers: servers.clone(),
-                failed: failed.clone(),
+                servers: pool.servers.clone(),
+                quiescent: pool.quiescent(server, Transport::of(key, server.port_set().as_ref())),
+                hides_refusals_at: hidden_at(server, service_match, &pool.servers),
             };
             table.entry(key).or_insert(service);
         }
@@ -71,59 +65,130 @@ fn settings(server: &VirtualServer, family: Family) -> Settings {
     }
 }
 
-/// The real servers that are up, or the sorry server if the quorum is lost.
-///
-/// As in keepalived (`ipvs_cmd` in `ipvswrapper.c`), a server that is not serving is removed. With
-/// `inhibit_on_failure`, it gets weight 0 instead. The same applies to real servers while the sorry
-/// server replaces them. With `sorry_server_inhibit`, the unused sorry server also stays at weight
-/// 0.
-///
-/// A drained server also stays beside the sorry server, so that its connections can finish.
-fn servers(server: &VirtualServer, health: &Health, overrides: &Overrides) -> Vec<Server> {
-    let quorum = health.has_quorum(server);
-    let replaced = server.sorry_server.is_some() && !quorum;
-    let mut servers: Vec<Server> = server
-        .real_servers
-        .iter()
-        .filter_map(|real| {
-            let effective = health.effective(server, real, overrides);
-            let drained = effective.state == RealServerState::Drained;
-            let serves = effective.state.is_up() && !replaced;
-            let weight = if serves { effective.weight } else { 0 };
-            let stays = serves || drained || inhibited(server, real);
-            stays.then(|| real_server(server, real, weight))
-        })
-        .collect();
-    if let Some(SorryServer { address, lb_kind, inhibit }) = server.sorry_server {
+/// Why a server has weight 0.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reason {
+    /// It has no verdict yet, and may still have connections from before a restart.
+    Unproven,
+    /// An operator or a check has asked for weight 0.
+    Drained,
+    /// The sorry server has replaced it, or it is the sorry server and is not needed.
+    Replaced,
+    /// It fails a check, flaps or is disabled.
+    Down,
+    /// It is down, and its host answers nothing.
+    Dead,
+}
+
+/// A server of weight 0.
+struct Unused {
+    address: SocketAddr,
+    reason: Reason,
+    usual_weight: u16,
+    is_inhibited: bool,
+}
+
+/// The servers of one virtual server, with the addresses that they have in the kernel.
+#[derive(Default)]
+struct Pool {
+    servers: Vec<Server>,
+    unused: Vec<Unused>,
+}
+
+impl Pool {
+    /// Every real server is listed. Those that get no new connections have weight 0, so they keep
+    /// their connections and their place in a hash. While the quorum is lost, the sorry server
+    /// replaces all of them.
+    fn of(server: &VirtualServer, health: &Health, overrides: &Overrides) -> Self {
+        let mut pool = Self::default();
+        let sorry = server.sorry_server.as_ref().filter(|_| !health.has_quorum(server));
         // The sorry server may also be a real server: it gets only one entry.
-        let twice = server.real_servers.iter().any(|real| real.address == address);
-        if replaced {
-            servers.retain(|entry| entry.address != address);
-        }
-        if replaced || inhibit && !twice {
-            servers.push(Server {
+        let is_other = |real: &&RealServer| sorry.is_none_or(|sorry| sorry.address != real.address);
+        for real in server.real_servers.iter().filter(is_other) {
+            let effective = health.effective(server, real, overrides);
+            let is_dead = || health.is_dead(real.address) && !health.is_up(server, real);
+            let reason = match effective.state {
+                RealServerState::Unproven => Some(Reason::Unproven),
+                RealServerState::Up | RealServerState::Drained if effective.weight == 0 => {
+                    Some(Reason::Drained)
+                }
+                RealServerState::Up | RealServerState::Drained => sorry.map(|_| Reason::Replaced),
+                RealServerState::Failed | RealServerState::Held | RealServerState::Disabled => {
+                    Some(if is_dead() { Reason::Dead } else { Reason::Down })
+                }
+            };
+            let address = server.destination(real.address);
+            pool.servers.push(Server {
                 address,
-                forward: lb_kind.unwrap_or(server.lb_kind),
-                weight: u32::from(replaced),
-                upper: 0,
-                lower: 0,
+                forward: real.lb_kind.unwrap_or(server.lb_kind),
+                weight: if reason.is_some() { 0 } else { effective.weight.into() },
+                upper: real.uthreshold,
+                lower: real.lthreshold,
             });
+            pool.unused.extend(reason.map(|reason| Unused {
+                address,
+                reason,
+                usual_weight: usual_weight(server, real, overrides),
+                is_inhibited: server.inhibit_on_failure || real.inhibit_on_failure,
+            }));
+        }
+        pool.add_sorry_server(server, sorry.is_some());
+        pool
+    }
+
+    /// With `inhibit`, a sorry server that is not needed stays at weight 0.
+    fn add_sorry_server(&mut self, server: &VirtualServer, is_needed: bool) {
+        let Some(SorryServer { address, lb_kind, inhibit }) = server.sorry_server else { return };
+        let is_real = server.real_servers.iter().any(|real| real.address == address);
+        if !is_needed && (!inhibit || is_real) {
+            return;
+        }
+        let address = server.destination(address);
+        let forward: Forward = lb_kind.unwrap_or(server.lb_kind);
+        self.servers.push(Server {
+            address,
+            forward,
+            weight: is_needed.into(),
+            upper: 0,
+            lower: 0,
+        });
+        if !is_needed {
+            let reason = Reason::Replaced;
+            self.unused.push(Unused { address, reason, usual_weight: 0, is_inhibited: true });
         }
     }
-    servers
+
+    fn quiescent(
+        &self,
+        server: &VirtualServer,
+        transport: Transport,
+    ) -> BTreeMap<SocketAddr, Quiescent> {
+        let entry = |unused: &Unused| Quiescent {
+            usual_weight: unused.usual_weight.into(),
+            is_removable: unused.reason != Reason::Drained && !unused.is_inhibited,
+            ending: ending(server.end_connections, unused.reason, transport),
+        };
+        self.unused.iter().map(|unused| (unused.address, entry(unused))).collect()
+    }
 }
 
-fn inhibited(server: &VirtualServer, real: &RealServer) -> bool {
-    server.inhibit_on_failure || real.inhibit_on_failure
+fn usual_weight(server: &VirtualServer, real: &RealServer, overrides: &Overrides) -> u16 {
+    match overrides.get(&RealName::new(server, real.address)) {
+        Some(Override::Weight(weight)) => *weight,
+        Some(Override::Drain | Override::Disable) | None => real.weight,
+    }
 }
 
-fn real_server(server: &VirtualServer, real: &RealServer, weight: u16) -> Server {
-    let forward: Forward = real.lb_kind.unwrap_or(server.lb_kind);
-    Server {
-        address: real.address,
-        forward,
-        weight: u32::from(weight),
-        upper: real.uthreshold,
-        lower: real.lthreshold,
+/// A UDP flow has no end that could be awaited, so it leaves a server that is out of service. Beside
+/// TCP it may belong to a session, such as a call, which a drain lets finish.
+fn ending(setting: EndConnections, reason: Reason, transport: Transport) -> Ending {
+    match (setting, reason) {
+        (EndConnections::Never, _) | (_, Reason::Unproven) => Ending::Nothing,
+        (_, Reason::Dead) | (EndConnections::WhenDown, Reason::Down) => Ending::Everything,
+        (_, Reason::Drained) if transport == Transport::Mixed => Ending::Nothing,
+        (_, Reason::Drained | Reason::Replaced | Reason::Down) => match transport {
+            Transport::OnlyUdp | Transport::Mixed => Ending::UdpFlows,
+            Transport::NoUdp => Ending::Nothing,
+        },
     }
 }

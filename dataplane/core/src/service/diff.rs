@@ -1,13 +1,13 @@
 //! Computes the requests that change the kernel's services into the desired services.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use leasehold_model::BootNanos;
 
 use super::drain::{Drains, Load};
-use super::{Existing, ExistingServer, Key, Server, Service, Settings, Table};
+use super::{Ending, Existing, ExistingServer, Key, Removals, Server, Service, Settings, Table};
 
 /// Whether a request adds an entry or updates an existing entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,7 +20,6 @@ pub enum Put {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
     Service(Put, Key, Settings),
-    RemoveService(Key),
     Server(Put, Key, Server),
     RemoveServer(Key, SocketAddr),
 }
@@ -29,101 +28,117 @@ impl Op {
     #[must_use]
     pub fn key(&self) -> Key {
         match self {
-            Self::Service(_, key, _)
-            | Self::RemoveService(key)
-            | Self::Server(_, key, _)
-            | Self::RemoveServer(key, _) => *key,
+            Self::Service(_, key, _) | Self::Server(_, key, _) | Self::RemoveServer(key, _) => *key,
         }
     }
 }
 
-/// The requests that change `actual` into `desired`, for the services in `owned` or in `desired`.
-/// Any other service belongs to another program, and is left alone.
+/// The requests that add and correct the services in `desired`. Any other service is left alone.
 ///
 /// A real server that was removed from the configuration gets weight 0, and is deleted once it has
-/// drained. Removals of whole services come last.
+/// drained. Those in `removals` are deleted at once.
 #[must_use]
 pub fn diff(
     desired: &Table,
     actual: &BTreeMap<Key, Existing>,
-    owned: &BTreeSet<Key>,
+    removals: &Removals,
     drains: &mut Drains,
     now: BootNanos,
     drain_for: Duration,
 ) -> Vec<Op> {
     let mut ops = Vec::new();
     for (key, service) in desired {
-        match actual.get(key) {
-            None => {
-                ops.push(Op::Service(Put::New, *key, service.settings.clone()));
-                let new = |server: &Server| Op::Server(Put::New, *key, *server);
-                ops.extend(service.servers.iter().map(new));
-            }
-            Some(existing) => {
-                if existing.settings != service.settings {
-                    ops.push(Op::Service(Put::Changed, *key, service.settings.clone()));
-                }
-                let mut leaves = |server: &ExistingServer| {
-                    service.failed.contains(&server.address)
-                        || drains.is_over(*key, server.address, server.load, now, drain_for)
-                };
-                servers(*key, service, &existing.servers, &mut leaves, &mut ops);
-            }
+        let settings = with_fallback(&service.settings);
+        let is_removed = |address| removals.includes(*key, service, address);
+        let wanted = service.servers.iter().filter(|server| !is_removed(server.address));
+        let Some(existing) = actual.get(key) else {
+            ops.push(Op::Service(Put::New, *key, settings));
+            wanted.for_each(|server| add_to_new_service(*key, service, *server, &mut ops));
+            continue;
+        };
+        if existing.settings != settings {
+            ops.push(Op::Service(Put::Changed, *key, settings));
         }
+        let leaves = |server: &ExistingServer| {
+            is_removed(server.address)
+                || drains.is_over(*key, server.address, server.load, now, drain_for)
+        };
+        servers(*key, wanted, &existing.servers, leaves, &mut ops);
     }
     drains.finish_pass();
-    let gone = |key: &&Key| owned.contains(*key) && !desired.contains_key(*key);
-    ops.extend(actual.keys().filter(gone).map(|key| Op::RemoveService(*key)));
     ops
 }
 
+/// Without their first flag, `sh` and `mh` refuse the clients of a server that has weight 0.
+fn with_fallback(settings: &Settings) -> Settings {
+    let mut settings = settings.clone();
+    settings.flags.flag_1 |= ["sh", "mh"].contains(&settings.scheduler.as_str());
+    settings
+}
+
+/// `mh` hashes by a server's last weight above 0. A new holder must hash as the former holder did.
+fn add_to_new_service(key: Key, service: &Service, server: Server, ops: &mut Vec<Op>) {
+    let quiescent = service.quiescent.get(&server.address);
+    match quiescent.filter(|_| service.settings.scheduler == "mh") {
+        Some(quiescent) => ops.extend([
+            Op::Server(Put::New, key, Server { weight: quiescent.usual_weight, ..server }),
+            Op::Server(Put::Changed, key, server),
+        ]),
+        None => ops.push(Op::Server(Put::New, key, server)),
+    }
+}
+
 /// The requests that update only real servers. The kernel is not read: it is assumed to contain
-/// `programmed`. Returns `None` if a service is new, or differs in more than its real servers.
+/// `programmed`. Returns `None` if a service is new, differs in more than its real servers, or has a
+/// server that [`Removals`] must decide about.
 ///
 /// A real server that left the configuration only gets weight 0. The next [`diff`] drains it.
 #[must_use]
 pub fn amend(desired: &Table, programmed: &Table) -> Option<Vec<Op>> {
     let mut ops = Vec::new();
     for (key, service) in desired {
-        let was = programmed.get(key);
-        let was =
-            was.filter(|was| (was.group, &was.settings) == (service.group, &service.settings))?;
+        let was = programmed.get(key)?;
+        if (was.group, &was.settings) != (service.group, &service.settings)
+            || may_have_removals(*key, was)
+            || may_have_removals(*key, service)
+        {
+            return None;
+        }
         let existing = |&Server { address, forward, weight, upper, lower }| {
-            let (forward, load) = (Some(forward), Load::default());
-            ExistingServer { address, forward, weight, upper, lower, load }
+            let load = Load::default();
+            ExistingServer { address, forward: Some(forward), weight, upper, lower, load }
         };
         let there: Vec<_> = was.servers.iter().map(existing).collect();
-        servers(
-            *key,
-            service,
-            &there,
-            &mut |real| service.failed.contains(&real.address),
-            &mut ops,
-        );
+        servers(*key, service.servers.iter(), &there, |_| false, &mut ops);
     }
     Some(ops)
 }
 
+fn may_have_removals(key: Key, service: &Service) -> bool {
+    let without_sysctls = Removals::default();
+    service.quiescent.iter().any(|(address, server)| {
+        server.ending != Ending::Nothing || without_sysctls.includes(key, service, *address)
+    })
+}
+
 /// Additions precede removals, so that a service is never needlessly left without a real server.
-fn servers(
+fn servers<'a>(
     key: Key,
-    service: &Service,
+    wanted: impl Iterator<Item = &'a Server>,
     existing: &[ExistingServer],
-    leaves: &mut impl FnMut(&ExistingServer) -> bool,
+    mut leaves: impl FnMut(&ExistingServer) -> bool,
     ops: &mut Vec<Op>,
 ) {
-    let there: BTreeMap<SocketAddr, &ExistingServer> =
+    let mut unwanted: BTreeMap<SocketAddr, &ExistingServer> =
         existing.iter().map(|server| (server.address, server)).collect();
-    let mut wanted = BTreeSet::new();
-    for server in &service.servers {
-        wanted.insert(server.address);
-        match there.get(&server.address) {
+    for server in wanted {
+        match unwanted.remove(&server.address) {
             None => ops.push(Op::Server(Put::New, key, *server)),
             Some(is) if is.is(server) => {}
             Some(_) => ops.push(Op::Server(Put::Changed, key, *server)),
         }
     }
-    for server in existing.iter().filter(|server| !wanted.contains(&server.address)) {
+    for server in unwanted.into_values() {
         if leaves(server) {
             ops.push(Op::RemoveServer(key, server.address));
         } else if server.weight != 0

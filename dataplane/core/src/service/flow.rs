@@ -1,19 +1,33 @@
-//! Relates conntrack entries to the services of the nftables backend.
+//! Relates the entries of conntrack, or of IPVS's table of connections, to the services.
 
 use std::net::SocketAddr;
 
 use leasehold_model::{Family, Protocol};
 
-use super::{Key, Table};
+use super::{Ending, Key, Service, Table};
+use crate::tickle::ClientConnection;
 
-/// A conntrack entry.
+/// A connection or UDP flow that the kernel tracks.
 #[derive(Clone, Copy, Debug)]
 pub struct Flow {
     pub protocol: Protocol,
+    pub state: FlowState,
+    pub client: SocketAddr,
     /// Where the client sends to.
     pub destination: SocketAddr,
     /// Equals `destination` if the flow began while no real server was up.
     pub translated: SocketAddr,
+}
+
+/// The state of a TCP connection. A flow of another protocol is always established.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FlowState {
+    /// The real server has not answered the SYN.
+    Unanswered,
+    Opening,
+    Established,
+    HalfClosed,
+    Closed,
 }
 
 impl Flow {
@@ -43,12 +57,44 @@ impl Flow {
         Some((key, addresses.find(|address| [self.translated, any_port].contains(address))?))
     }
 
-    /// Whether the flow must be scheduled again: a UDP client that keeps its port would otherwise
-    /// stay with a dead real server for ever. `before` is the table of the previous search.
+    /// Whether the flow may belong to the real server at `address` of this service. An entry does not
+    /// show its firewall mark.
+    pub(super) fn is_of(&self, key: Key, service: &Service, address: SocketAddr) -> bool {
+        let matches = |wanted: SocketAddr, is: SocketAddr| {
+            wanted.ip() == is.ip() && [0, is.port()].contains(&wanted.port())
+        };
+        let is_of_service = match (key, &service.port_set) {
+            (Key::Address { protocol, address, port }, _) => {
+                protocol == self.protocol && matches((address, port).into(), self.destination)
+            }
+            (Key::Fwmark { .. }, Some(ports)) => ports.contains(self.protocol, self.destination),
+            (Key::Fwmark { .. }, None) => true,
+        };
+        is_of_service && matches(address, self.translated)
+    }
+
+    /// The flow as a TCP connection whose client may be waiting for the real server.
+    #[must_use]
+    pub fn waiting_client(&self) -> Option<ClientConnection> {
+        let is_open = !matches!(self.state, FlowState::Unanswered | FlowState::Closed);
+        (self.protocol == Protocol::Tcp && is_open)
+            .then(|| ClientConnection::new(self.destination, self.client))
+    }
+
+    /// Whether the conntrack entry must go, so that nftables schedules the client's next packet anew.
+    /// `before` is the table of the previous search.
     #[must_use]
     pub fn is_stale(&self, table: &Table, before: &Table) -> bool {
-        self.protocol == Protocol::Udp
-            && self.real_server(table).is_none()
-            && (self.service(table).is_some() || self.real_server(before).is_some())
+        let is_udp = self.protocol == Protocol::Udp;
+        let Some((key, address)) = self.real_server(table) else {
+            // A UDP client that keeps its port would stay with a removed real server for ever.
+            return is_udp && (self.service(table).is_some() || self.real_server(before).is_some());
+        };
+        table[&key].quiescent.get(&address).is_some_and(|server| match server.ending {
+            _ if self.state == FlowState::Unanswered => true,
+            Ending::Nothing => false,
+            Ending::UdpFlows => is_udp,
+            Ending::Everything => true,
+        })
     }
 }

@@ -7,16 +7,19 @@ mod desired;
 mod diff;
 mod drain;
 mod flow;
+mod host_sysctl;
 mod nft;
 mod packet_rules;
 mod port_lookups;
+mod refusals;
+mod removals;
 mod replies;
-mod returning;
 mod sync;
 
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
@@ -28,11 +31,13 @@ pub use crate::health::{Finding, Findings, Health, Name, Verdict};
 pub use desired::{Table, desired};
 pub use diff::{Op, Put, amend, diff};
 pub use drain::{Drains, Load, Loads, Traffic};
-pub use flow::Flow;
+pub use flow::{Flow, FlowState};
+pub use host_sysctl::{SysctlChange, needs_expire_nodest_conn, sysctl_change};
 pub use nft::{Unservable, refused, ruleset, ruleset_change, split_counters, unservable};
 pub use packet_rules::PacketRules;
+pub use refusals::refusal_chains;
+pub use removals::{Expiry, Removals};
 pub use replies::ReplyMonitor;
-pub use returning::{Returning, returning};
 pub use sync::{Copies, LastSync, Sync, SyncPace, sync};
 
 /// The key by which the kernel identifies a service.
@@ -82,9 +87,63 @@ pub struct Service {
     pub settings: Settings,
     /// The real servers, in configuration order.
     pub servers: Vec<Server>,
-    /// Configured real servers that are down. They are deleted at once, whereas a server that was
-    /// removed from the configuration may finish its connections.
-    pub failed: Vec<SocketAddr>,
+    /// Those of `servers` that have weight 0.
+    pub quiescent: BTreeMap<SocketAddr, Quiescent>,
+    /// The VIP and port from which no refusal of a SYN may reach a client, because the client's
+    /// repeated SYN will find another server.
+    pub hides_refusals_at: Option<SocketAddr>,
+}
+
+/// A real server that has weight 0, and so gets no new connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Quiescent {
+    /// Its weight when it serves. A hash keeps that share for it, so that no other client moves.
+    pub usual_weight: u32,
+    /// It may be removed from IPVS where weight 0 does not keep new clients away.
+    pub is_removable: bool,
+    pub ending: Ending,
+}
+
+/// Which of a quiescent server's connections must end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    Nothing,
+    UdpFlows,
+    /// The clients of its TCP connections are told.
+    Everything,
+}
+
+/// Whether a service carries UDP.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Transport {
+    NoUdp,
+    OnlyUdp,
+    /// An operator's firewall mark may stand for any protocol.
+    Mixed,
+}
+
+impl Transport {
+    fn of(key: Key, port_set: Option<&PortSet>) -> Self {
+        let protocols = match (&key, port_set) {
+            (Key::Address { protocol, .. }, _) => std::slice::from_ref(protocol),
+            (Key::Fwmark { .. }, Some(ports)) => &ports.protocols,
+            (Key::Fwmark { .. }, None) => &Protocol::ALL,
+        };
+        match protocols {
+            [Protocol::Udp] => Self::OnlyUdp,
+            _ if protocols.contains(&Protocol::Udp) => Self::Mixed,
+            _ => Self::NoUdp,
+        }
+    }
+}
+
+impl Service {
+    /// Makes this a standby's service. Its connections are copies, and only the holder's checks may
+    /// end them or hide refusals.
+    pub fn stand_by(&mut self) {
+        self.quiescent.values_mut().for_each(|server| server.ending = Ending::Nothing);
+        self.hides_refusals_at = None;
+    }
 }
 
 /// The actual state of a service in the kernel.

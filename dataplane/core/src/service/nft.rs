@@ -18,6 +18,8 @@ const SERVICES: &str = "services";
 
 /// A fixed hash seed, so that every director maps a client to the same real server.
 const SEED: &str = "0x1ea5e401";
+/// With the same seed, all clients of a quiescent server would land on the same neighbour.
+const FALLBACK_SEED: &str = "0x1ea5e402";
 
 /// If the weights add up to more than this, servers are picked at random instead of in turn.
 const MAX_INTERLEAVED: u32 = 1024;
@@ -164,7 +166,7 @@ fn chains(table: &Table) -> BTreeMap<String, String> {
             let rule = translation(*key, server.address);
             chains.insert(server_chain_name(key, server), format!("{rule}\n"));
         }
-        chains.insert(chain_name(key), format!("{}\n", choice(&service.settings, key, &open)));
+        chains.insert(chain_name(key), choice(key, service, &open));
     }
     if let Some(rules) = chains.get_mut(SERVICES) {
         lookups.rules("", "vmap").for_each(|rule| line(rules, &rule));
@@ -240,35 +242,45 @@ pub fn split_counters(listed: &str) -> (String, BTreeMap<(Key, SocketAddr), u64>
     (text, counts)
 }
 
-/// The statement that picks a real server for a connection. `open` are the servers with a weight
-/// above 0.
-fn choice(settings: &Settings, key: &Key, open: &[&Server]) -> String {
-    let weighted = settings.scheduler != "rr";
-    let weights = reduced(open, weighted);
+/// The rules that pick a real server for a connection. `open` are the servers with a weight above 0.
+fn choice(key: &Key, service: &Service, open: &[&Server]) -> String {
+    let Service { settings, servers, quiescent, .. } = service;
+    let is_weighted = settings.scheduler != "rr";
+    let weights = reduced(open.iter().map(|server| server.weight), is_weighted);
     let sum: u32 = weights.iter().sum();
-    let hashed = settings.scheduler == "sh" || settings.persistence.is_some();
-    let number = if hashed {
-        format!("jhash {} saddr mod {sum} seed {SEED}", header(key.family()))
-    } else if sum <= MAX_INTERLEAVED {
-        format!("numgen inc mod {sum}")
-    } else {
-        format!("numgen random mod {sum}")
+    let rule = |number: String, elements: Vec<(String, usize)>, among: &[&Server]| {
+        let serving = elements.into_iter().filter(|(_, nth)| among[*nth].weight > 0);
+        let targets = serving.map(|(numbers, nth)| {
+            format!("{numbers} : goto {}", server_chain_name(key, among[nth]))
+        });
+        format!("{number} vmap {}\n", set(targets))
     };
-    let elements =
-        if hashed || sum > MAX_INTERLEAVED { ranges(&weights) } else { interleaved(&weights) };
-    let to = |(numbers, nth): (String, usize)| {
-        format!("{numbers} : goto {}", server_chain_name(key, open[nth]))
+    if settings.scheduler != "sh" && settings.persistence.is_none() {
+        return if sum <= MAX_INTERLEAVED {
+            rule(format!("numgen inc mod {sum}"), interleaved(&weights), open)
+        } else {
+            rule(format!("numgen random mod {sum}"), ranges(&weights), open)
+        };
+    }
+    let hash = |weights: &[u32], seed: &str, among: &[&Server]| {
+        let sum: u32 = weights.iter().sum();
+        let number = format!("jhash {} saddr mod {sum} seed {seed}", header(key.family()));
+        rule(number, ranges(weights), among)
     };
-    format!("{number} vmap {}", set(elements.into_iter().map(to)))
+    // A quiescent server keeps its share of the hash, and only its own clients reach the second rule.
+    let usual_weight = |server: &Server| {
+        quiescent.get(&server.address).map_or(server.weight, |server| server.usual_weight)
+    };
+    let all = Vec::from_iter(servers.iter().filter(|server| usual_weight(server) > 0));
+    let usual = reduced(all.iter().map(|server| usual_weight(server)), is_weighted);
+    let fallback = (all.len() > open.len()).then(|| hash(&weights, FALLBACK_SEED, open));
+    hash(&usual, SEED, &all) + &fallback.unwrap_or_default()
 }
 
-/// The weights divided by their greatest common divisor; all 1 unless `weighted`.
-fn reduced(open: &[&Server], weighted: bool) -> Vec<u32> {
-    if !weighted {
-        return vec![1; open.len()];
-    }
-    let divisor = open.iter().fold(0, |so_far, server| gcd(so_far, server.weight)).max(1);
-    open.iter().map(|server| server.weight / divisor).collect()
+/// The weights divided by their greatest common divisor; all 1 unless `is_weighted`.
+fn reduced(weights: impl Iterator<Item = u32> + Clone, is_weighted: bool) -> Vec<u32> {
+    let divisor = weights.clone().fold(0, gcd).max(1);
+    weights.map(|weight| if is_weighted { weight / divisor } else { 1 }).collect()
 }
 
 fn gcd(a: u32, b: u32) -> u32 {

@@ -1,6 +1,7 @@
 //! Health checks other than HTTP, against real servers and servers that misbehave.
 
 mod dns;
+mod overlap;
 mod ping;
 mod smtp;
 mod tcp;

@@ -5,6 +5,7 @@ mod combining;
 mod damper;
 mod day;
 mod events;
+mod hosts;
 mod overrides;
 mod pending;
 mod properties;
@@ -22,7 +23,7 @@ use leasehold_model::{
 
 use super::*;
 use crate::fixture::{at, config, groups, open, seconds, server};
-use crate::service::{Server, desired};
+use crate::service::{self, Server, desired};
 
 fn millis(count: u64) -> BootNanos {
     BootNanos::default().after(Duration::from_millis(count))
@@ -101,19 +102,24 @@ impl World {
         self.health.has_quorum(self.server())
     }
 
-    /// The kernel's entries, each as the last number of its address and its weight.
+    /// The entries that IPVS has with any scheduler, each as the last number of its address and its
+    /// weight.
     fn table(&self) -> Vec<(u16, u32)> {
+        let service = self.service();
+        let stays = |server: &&Server| {
+            service.quiescent.get(&server.address).is_none_or(|server| !server.is_removable)
+        };
         let number = |server: &Server| match server.address {
             SocketAddr::V4(at) => u16::from(at.ip().octets()[3]),
             SocketAddr::V6(at) => at.ip().segments()[7],
         };
-        self.servers().iter().map(|server| (number(server), server.weight)).collect()
+        service.servers.iter().filter(stays).map(|server| (number(server), server.weight)).collect()
     }
 
-    fn servers(&self) -> Vec<Server> {
+    fn service(&self) -> service::Service {
         let held = open(&[1]);
         let table = desired(&self.config, &groups(), &held, &self.health, &self.overrides);
-        table.into_values().next().expect("it is served").servers
+        table.into_values().next().expect("it is served")
     }
 }
 

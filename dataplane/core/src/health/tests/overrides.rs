@@ -18,7 +18,7 @@ fn a_drained_server_keeps_its_entry_at_weight_0() {
 }
 
 #[test]
-fn a_disabled_server_is_removed_like_a_failed_server() {
+fn a_disabled_server_counts_as_failed() {
     let mut config = four();
     config.virtual_servers[0].real_servers[1].inhibit_on_failure = true;
     let mut world = World::new(config);
@@ -27,9 +27,6 @@ fn a_disabled_server_is_removed_like_a_failed_server() {
     assert_eq!(world.table(), [(2, 0), (3, 1), (4, 1)]);
     world.up(0);
     assert_eq!(world.state(0), RealServerState::Disabled, "whatever its checks say");
-    let table = desired(&world.config, &groups(), &open(&[1]), &world.health, &world.overrides);
-    let service = table.values().next().expect("it is served");
-    assert_eq!(service.failed, [at("10.1.0.1:80")], "it goes at once");
 }
 
 #[test]

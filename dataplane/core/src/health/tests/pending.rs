@@ -163,19 +163,3 @@ fn a_server_unknown_to_the_view_is_pending_too() {
     world.health = Health::default();
     assert_eq!(world.table(), [(1, 1), (2, 1), (3, 1)], "nothing is known of anybody");
 }
-
-/// A re-added real server may still have connections, which must not be cut.
-#[test]
-fn a_pending_server_does_not_count_as_failed() {
-    let mut world = World::new(single_server());
-    world.up(0);
-    world.add(2);
-    let failed = |world: &World| {
-        let held = open(&[1]);
-        let table = desired(&world.config, &groups(), &held, &world.health, &world.overrides);
-        table.into_values().next().expect("it is served").failed
-    };
-    assert_eq!(failed(&world), []);
-    world.down(1);
-    assert_eq!(failed(&world), [at("10.1.0.2:80")]);
-}

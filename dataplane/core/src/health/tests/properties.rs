@@ -117,7 +117,7 @@ fn poll_events(reporter: &mut Reporter, world: &World) -> Vec<Event> {
 
 proptest! {
     #[test]
-    fn the_table_has_no_server_that_is_down_but_inhibited(
+    fn a_server_that_does_not_serve_has_weight_0(
         config in configs(),
         steps in prop::collection::vec(step(), 0..60),
     ) {
@@ -130,7 +130,7 @@ proptest! {
             due.sort_unstable();
             let noted: Vec<_> = world.health.holds.iter().map(|(until, ..)| *until).collect();
             prop_assert_eq!(noted, due, "whoever is held is let go, once");
-            let table = world.servers();
+            let table = world.service().servers;
             let server = world.server();
             let mut addresses: Vec<_> = table.iter().map(|entry| entry.address).collect();
             addresses.sort_unstable();
@@ -140,13 +140,8 @@ proptest! {
             for (index, real) in server.real_servers.iter().enumerate() {
                 let entry = table.iter().find(|entry| entry.address == real.address);
                 let Effective { state, weight } = world.effective(index);
-                let inhibited = server.inhibit_on_failure || real.inhibit_on_failure;
                 let entry = entry.map(|entry| entry.weight);
-                let wanted = if state.is_up() && !sorry_serves {
-                    Some(u32::from(weight))
-                } else {
-                    (inhibited || state == RealServerState::Drained).then_some(0)
-                };
+                let wanted = Some(if state.is_up() && !sorry_serves { weight.into() } else { 0 });
                 prop_assert_eq!(entry, wanted, "{:?} {:?}", state, step);
             }
             let sorry = table.iter().find(|entry| entry.address == at("10.1.0.9:80"));

@@ -1,5 +1,7 @@
 //! From any kernel state, one pass reaches the desired services and leaves other services alone.
 
+use std::collections::BTreeSet;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -37,24 +39,19 @@ proptest! {
         let held: Vec<u32> = held.into_iter().collect();
         let (before, after) = (config(before), config(after));
         let mut kernel = Kernel::default();
-        kernel.converge(&table(&before, &[1, 2]), &BTreeSet::new());
-        let owned: BTreeSet<Key> =
-            configured(&before).union(&configured(&after)).copied().collect();
+        kernel.converge(&table(&before, &[1, 2]));
         let wanted = table(&after, &held);
-        kernel.converge(&wanted, &owned);
-        prop_assert_eq!(
-            kernel.services.keys().collect::<Vec<_>>(),
-            wanted.keys().collect::<Vec<_>>()
-        );
+        kernel.converge(&wanted);
         for (key, service) in &wanted {
             let existing = &kernel.services[key];
-            prop_assert_eq!(&existing.settings, &service.settings);
+            prop_assert_eq!(&existing.settings.scheduler, &service.settings.scheduler);
+            prop_assert_eq!(existing.settings.flags.flag_1, service.settings.scheduler == "sh");
             prop_assert_eq!(existing.servers.len(), service.servers.len());
             for server in &service.servers {
                 prop_assert!(existing.servers.iter().any(|is| is.is(server)));
             }
         }
-        prop_assert_eq!(kernel.converge(&wanted, &owned), 0);
+        prop_assert_eq!(kernel.converge(&wanted), 0);
     }
 
     #[test]
@@ -64,17 +61,12 @@ proptest! {
     ) {
         let (theirs, ours) = (config(theirs), config(ours));
         let mut kernel = Kernel::default();
-        kernel.converge(&table(&theirs, &[1, 2]), &BTreeSet::new());
+        kernel.converge(&table(&theirs, &[1, 2]));
         let before = kernel.clone();
-        kernel.converge(&table(&ours, &[1, 2]), &configured(&ours));
-        kernel.converge(&Table::new(), &configured(&ours));
-        for (key, service) in &before.services {
-            let left = kernel.services.get(key);
-            if configured(&ours).contains(key) {
-                prop_assert_eq!(left, None);
-            } else {
-                prop_assert_eq!(left, Some(service));
-            }
+        let ours = table(&ours, &[1, 2]);
+        kernel.converge(&ours);
+        for (key, service) in before.services.iter().filter(|(key, _)| !ours.contains_key(key)) {
+            prop_assert_eq!(kernel.services.get(key), Some(service));
         }
     }
 
@@ -100,27 +92,27 @@ fn one_weight_among_many_is_one_request() {
         server("10.0.0.2:81", &[]),
     ]);
     let mut kernel = Kernel::default();
-    assert_eq!(kernel.converge(&table(&config, &[1, 2]), &BTreeSet::new()), 403);
+    assert_eq!(kernel.converge(&table(&config, &[1, 2])), 403);
     config.virtual_servers[1].real_servers[77].weight = 5;
-    assert_eq!(kernel.converge(&table(&config, &[1, 2]), &BTreeSet::new()), 1);
+    assert_eq!(kernel.converge(&table(&config, &[1, 2])), 1);
 }
 
 #[test]
 fn parameters_that_differ_are_corrected() {
     let config = config(vec![server("10.0.0.1:80", &["10.1.0.1:80"])]);
     let mut kernel = Kernel::default();
-    kernel.converge(&table(&config, &[1]), &BTreeSet::new());
+    kernel.converge(&table(&config, &[1]));
     let service = kernel.services.get_mut(&key("-t 10.0.0.1:80")).expect("a service");
     service.settings.scheduler = "foreign".to_owned();
     service.servers[0].forward = None;
-    assert_eq!(kernel.converge(&table(&config, &[1]), &BTreeSet::new()), 2);
+    assert_eq!(kernel.converge(&table(&config, &[1])), 2);
 }
 
 #[test]
 fn real_servers_are_amended_without_reading_the_kernel() {
     let mut config = config(vec![server("10.0.0.1:80", &["10.1.0.1:80", "10.1.0.2:80"])]);
     let (before, mut kernel) = (table(&config, &[1]), Kernel::default());
-    kernel.converge(&before, &BTreeSet::new());
+    kernel.converge(&before);
     let amend = |config: &_| crate::service::amend(&table(config, &[1]), &before);
     config.virtual_servers[0].real_servers[0].weight = 5;
     assert_eq!(amend(&config).map(|ops| ops.len()), Some(1));

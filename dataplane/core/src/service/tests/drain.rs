@@ -10,14 +10,14 @@ fn wanted(real: &[&str]) -> Table {
 
 fn loaded() -> Kernel {
     let mut kernel = Kernel::default();
-    kernel.converge(&wanted(&["10.1.0.1:80", "10.1.0.2:80"]), &BTreeSet::new());
+    kernel.converge(&wanted(&["10.1.0.1:80", "10.1.0.2:80"]));
     kernel
 }
 
 /// Runs one reconcile pass at second `now`, and returns the requests that it applied.
 fn pass(kernel: &mut Kernel, drains: &mut Drains, now: u64) -> Vec<Op> {
     let wanted = wanted(&["10.1.0.2:80"]);
-    let ops = diff(&wanted, &kernel.services, &BTreeSet::new(), drains, seconds(now), DRAIN);
+    let ops = diff(&wanted, &kernel.services, &Removals::default(), drains, seconds(now), DRAIN);
     kernel.carry_out(&ops);
     ops
 }
@@ -76,19 +76,8 @@ fn a_server_that_is_added_again_gets_its_weight_back() {
     kernel.load(SERVICE, "10.1.0.1:80", 1, 0);
     pass(&mut kernel, &mut drains, 10);
     let both = wanted(&["10.1.0.1:80", "10.1.0.2:80"]);
-    let none = BTreeSet::new();
+    let none = Removals::default();
     let ops = diff(&both, &kernel.services, &none, &mut drains, seconds(20), DRAIN);
     assert_eq!(weight(&ops), Some(1));
     assert!(drains.is_empty());
-}
-
-#[test]
-fn a_failed_server_is_not_drained() {
-    let (mut kernel, mut drains) = (loaded(), Drains::default());
-    kernel.load(SERVICE, "10.1.0.1:80", 9, 9);
-    let mut wanted = wanted(&["10.1.0.2:80"]);
-    wanted.get_mut(&key(SERVICE)).expect("a service").failed.push(at("10.1.0.1:80"));
-    let none = BTreeSet::new();
-    let ops = diff(&wanted, &kernel.services, &none, &mut drains, seconds(1), DRAIN);
-    assert!(removes(&ops));
 }

@@ -2,12 +2,14 @@
 
 mod converge;
 mod drain;
+mod failed;
+mod host_sysctl;
 mod nft;
-mod returning;
+mod refusals;
 mod sync;
 mod wanted;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_model::{
@@ -17,7 +19,8 @@ use leasehold_model::{
 use crate::fixture::{at, config, groups, open, seconds, server};
 
 use super::{
-    Drains, Existing, ExistingServer, Findings, Health, Key, Load, Op, Put, Table, desired, diff,
+    Drains, Existing, ExistingServer, Findings, Health, Key, Load, Op, Put, Removals, Table,
+    desired, diff,
 };
 
 const DRAIN: Duration = Duration::from_secs(60);
@@ -30,11 +33,6 @@ fn table(config: &Config, held: &[u32]) -> Table {
     let mut health = Health::default();
     health.handle_config(config, &Findings::new(), &Overrides::new(), seconds(0));
     desired(config, &groups(), &open(held), &health, &Overrides::new())
-}
-
-/// Every service of the configuration, whichever director serves it.
-fn configured(config: &Config) -> BTreeSet<Key> {
-    table(config, &[1, 2]).into_keys().collect()
 }
 
 /// A mock kernel that applies requests, and panics on any that a real kernel would refuse.
@@ -53,9 +51,6 @@ impl Kernel {
                     let servers = before.map(|service| service.servers).unwrap_or_default();
                     let service = Existing { settings: settings.clone(), servers };
                     self.services.insert(*key, service);
-                }
-                Op::RemoveService(key) => {
-                    assert!(self.services.remove(key).is_some(), "{op:?}");
                 }
                 Op::Server(put, key, server) => {
                     let servers = &mut self.services.get_mut(key).expect("its service").servers;
@@ -81,9 +76,10 @@ impl Kernel {
         }
     }
 
-    fn converge(&mut self, desired: &Table, owned: &BTreeSet<Key>) -> usize {
+    fn converge(&mut self, desired: &Table) -> usize {
         let mut drains = Drains::default();
-        let ops = diff(desired, &self.services, owned, &mut drains, seconds(1), DRAIN);
+        let ops =
+            diff(desired, &self.services, &Removals::default(), &mut drains, seconds(1), DRAIN);
         self.carry_out(&ops);
         ops.len()
     }

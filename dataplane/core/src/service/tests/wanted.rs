@@ -1,4 +1,4 @@
-//! Only the holder has a service, and the service contains the real servers that are up.
+//! Only the holder has a service, and the sorry server replaces its real servers.
 
 use leasehold_model::{Family, Fwmark, GroupEntry, SorryServer, VirtualServerGroup};
 
@@ -52,24 +52,6 @@ fn an_instance_that_is_named_serves_any_address() {
 }
 
 #[test]
-fn a_real_server_that_is_down_is_removed_or_gets_weight_0() {
-    let mut config = config(vec![server("10.0.0.1:80", &["10.1.0.1:80", "10.1.0.2:80"])]);
-    let weights = |config: &Config| {
-        let mut health = Health::default();
-        health.handle_config(config, &Findings::new(), &Overrides::new(), seconds(0));
-        let server = &config.virtual_servers[0];
-        report(&mut health, server, Verdict::Down);
-        let table = desired(config, &groups(), &open(&[1]), &health, &Overrides::new());
-        let service = &table[&key("-t 10.0.0.1:80")];
-        let weights: Vec<_> = service.servers.iter().map(|real| real.weight).collect();
-        (weights, service.failed.clone())
-    };
-    assert_eq!(weights(&config), (vec![1], vec![at("10.1.0.1:80")]));
-    config.virtual_servers[0].real_servers[0].inhibit_on_failure = true;
-    assert_eq!(weights(&config), (vec![0, 1], vec![]));
-}
-
-#[test]
 fn the_sorry_server_serves_alone_when_nobody_else_can() {
     let mut virtual_server = server("10.0.0.1:80", &["10.1.0.1:80"]);
     let sorry = SorryServer { address: at("10.1.0.9:80"), lb_kind: None, inhibit: false };
@@ -86,8 +68,8 @@ fn the_sorry_server_serves_alone_when_nobody_else_can() {
     };
     let (real, sorry) = ("10.1.0.1:80".to_owned(), "10.1.0.9:80".to_owned());
     assert_eq!(servers(&config, Verdict::Up), [(real.clone(), 1)]);
-    assert_eq!(servers(&config, Verdict::Down), [(sorry.clone(), 1)]);
+    assert_eq!(servers(&config, Verdict::Down), [(real.clone(), 0), (sorry.clone(), 1)]);
     config.virtual_servers[0].sorry_server.as_mut().expect("it has one").inhibit = true;
-    assert_eq!(servers(&config, Verdict::Up), [(real, 1), (sorry.clone(), 0)]);
-    assert_eq!(servers(&config, Verdict::Down), [(sorry, 1)]);
+    assert_eq!(servers(&config, Verdict::Up), [(real.clone(), 1), (sorry.clone(), 0)]);
+    assert_eq!(servers(&config, Verdict::Down), [(real, 0), (sorry, 1)]);
 }

@@ -59,6 +59,8 @@ pub struct Tickles {
     holders: BTreeMap<IpAddr, Option<NodeId>>,
     /// Those of them that this director serves.
     served: BTreeMap<IpAddr, (GroupId, Epoch)>,
+    /// The shared VIPs that this director serves. They have no lists, since no holder follows.
+    shared: BTreeMap<IpAddr, GroupId>,
     /// Each other director's latest start.
     incarnations: BTreeMap<NodeId, u64>,
     lists: Lists,
@@ -68,8 +70,8 @@ pub struct Tickles {
 impl Tickles {
     #[must_use]
     pub fn new(node: NodeId) -> Self {
-        let (holders, served, incarnations, lists, rounds) = Default::default();
-        Self { node, holders, served, incarnations, lists, rounds }
+        let (holders, served, shared, incarnations, lists, rounds) = Default::default();
+        Self { node, holders, served, shared, incarnations, lists, rounds }
     }
 
     /// Follows the log, and the leases under which this director has bound its VIPs.
@@ -88,6 +90,13 @@ impl Tickles {
         }
         let before = std::mem::take(&mut self.served);
         self.holders.clear();
+        self.shared.clear();
+        for (name, shares) in state.shares.iter().filter(|_| is_enabled(state)) {
+            let share = shares.get(&self.node).filter(|group| taken.contains_key(group));
+            if let Some((instance, group)) = state.config.instances.get(name).zip(share) {
+                self.shared.extend(instance.vips().map(|vip| (vip.address, *group)));
+            }
+        }
         let instances = state.instances().filter(|_| is_enabled(state));
         for (_, group, instance, lease) in instances.filter(|(_, _, instance, _)| !instance.shared)
         {
@@ -122,10 +131,11 @@ impl Tickles {
         }
     }
 
-    /// Takes connections that were on this host when their VIP left.
+    /// Takes connections that have ended on this host, because their VIP left or their real server is
+    /// down.
     pub fn handle_stranded(&mut self, stranded: ByVip, now: BootNanos) {
         for (vip, connections) in stranded {
-            if self.served.contains_key(&vip) {
+            if self.group_of(vip).is_some() {
                 self.rounds.add(connections, now);
             } else {
                 self.lists.extend(vip, self.node, connections);
@@ -147,7 +157,7 @@ impl Tickles {
     /// The connections to tickle now.
     pub fn take_due(&mut self, now: BootNanos) -> ByVip {
         let mut due = by_vip(self.rounds.take_due(now));
-        due.retain(|vip, _| self.served.contains_key(vip));
+        due.retain(|vip, _| self.group_of(*vip).is_some());
         due
     }
 
@@ -187,6 +197,6 @@ impl Tickles {
     /// The group of a served VIP.
     #[must_use]
     pub fn group_of(&self, vip: IpAddr) -> Option<GroupId> {
-        self.served.get(&vip).map(|(group, _)| *group)
+        self.served.get(&vip).map(|(group, _)| group).or(self.shared.get(&vip)).copied()
     }
 }

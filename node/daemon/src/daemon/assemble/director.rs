@@ -43,7 +43,7 @@ impl Daemon {
         let tickles = self.start_tickles(data_dir.clone(), stranded.1, received_lists)?;
         self.start_cloud(data_dir)?;
         self.start_checks(server_changes.0)?;
-        let services = self.start_services()?;
+        let services = self.start_services(stranded.0.downgrade())?;
         let kernel = self.start_kernel(fence, reannounce.1, stranded.0)?;
         let notify = notify::spawn(notify::Inputs {
             name: settings.name.clone(),
@@ -241,7 +241,7 @@ impl Daemon {
     }
 
     /// Starts the handover and services threads. Returns the services thread, which programs IPVS.
-    fn start_services(&self) -> anyhow::Result<Thread> {
+    fn start_services(&self, ended: mpsc::WeakSender<ByVip>) -> anyhow::Result<Thread> {
         let channels = &self.channels;
         let inputs = handover::Inputs {
             name: self.settings.name.clone(),
@@ -253,7 +253,8 @@ impl Daemon {
         };
         thread::spawn("handover", move || handover::run(inputs))?;
         let journal = paths::services_journal(&self.dialer.identity);
-        let servers = VirtualServers::open(self.settings.node, &journal, channels.loads.writer());
+        let servers =
+            VirtualServers::open(self.settings.node, &journal, channels.loads.writer(), ended);
         let inputs = services::Inputs {
             servers: servers.with_context(|| journal.display().to_string())?,
             desired: channels.desired.reader(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use leasehold_dataplane::Sources;
 use leasehold_dataplane::checker::{
-    CheckState, Checker, Finding, Findings, Name, Verdict, is_alpha,
+    CheckState, Checker, Finding, Findings, Hosts, Name, Verdict, is_alpha,
 };
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{
@@ -60,8 +60,14 @@ pub(super) struct Checks {
 }
 
 impl Checks {
-    pub(super) fn new(numbers: watch::Receiver<Numbers>, sources: Sources, sockets: usize) -> Self {
-        Self { running: BTreeMap::new(), scheduler: Scheduler::new(numbers, sockets), sources }
+    pub(super) fn new(
+        numbers: watch::Receiver<Numbers>,
+        sources: Sources,
+        sockets: usize,
+        hosts: watch::Sender<Hosts>,
+    ) -> Self {
+        let scheduler = Scheduler::new(numbers, sockets, hosts);
+        Self { running: BTreeMap::new(), scheduler, sources }
     }
 
     /// Reconciles the checks of the virtual servers in `names`. `config` is an excerpt of the
@@ -77,6 +83,8 @@ impl Checks {
             });
             outdated.for_each(|(_, running)| self.scheduler.remove(running.number));
         }
+        let has_lost_server =
+            before.keys().any(|(name, address)| !wanted.contains_key(&(name.clone(), *address, 0)));
         let kept = self.running.len();
         let mut begin_at = boot_now();
         for (place, wanted) in wanted {
@@ -87,6 +95,9 @@ impl Checks {
             let verdict = known.and_then(|known| inherited(&wanted, known));
             self.begin(place, wanted, verdict, begin_at);
             begin_at = begin_at.after(START_STAGGER);
+        }
+        if has_lost_server {
+            self.scheduler.forget_unchecked_hosts();
         }
         if self.running.len() - kept >= LARGE_CHANGE {
             tokio::spawn(async {
@@ -185,16 +196,16 @@ pub(super) fn wanted(config: &Config) -> BTreeMap<CheckId, Arc<CheckSettings>> {
     for server in &config.virtual_servers {
         for real in &server.real_servers {
             let virtualhost = real.virtualhost.as_ref().or(server.virtualhost.as_ref());
-            for (index, check) in real.checks.iter().enumerate() {
+            for (index, check) in server.checks_of(real).enumerate() {
                 let is_program = matches!(check.kind, CheckKind::Misc(_));
                 let file = check.kind.file().and_then(|own| config.files.get(&own.track_file));
                 let settings = CheckSettings {
-                    check: check.clone(),
                     virtualhost: virtualhost.cloned(),
-                    alpha: is_alpha(server, real, check),
+                    alpha: is_alpha(server, real, &check),
                     // A change of other alert settings must not restart the check.
                     alerts: is_program.then(|| Box::new(config.global.alerts.of_scripts())),
                     file: file.cloned().map(Box::new),
+                    check: check.into_owned(),
                 };
                 let equal = previous.remove(&index).filter(|known| **known == settings);
                 let settings = equal.unwrap_or_else(|| Arc::new(settings));

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use leasehold_dataplane::Sources;
-use leasehold_dataplane::checker::{Effect, ProbeResult};
+use leasehold_dataplane::checker::{Effect, Evidence, ProbeResult};
 use leasehold_dataplane::health::{LocalCheck, Prober};
 use leasehold_model::{Check, FileCheck, TrackFile};
 
@@ -62,6 +62,15 @@ impl Method {
     /// File checks also run whenever the number in a tracked file changes.
     pub(super) fn is_file(&self) -> bool {
         matches!(self, Self::File(..))
+    }
+
+    /// What the last probe, which had this outcome, says about the real server's host.
+    pub(super) fn evidence(&self, outcome: &Outcome) -> Evidence {
+        match (self, outcome) {
+            (Self::Network(prober), _) if prober.has_answered() => Evidence::Answered,
+            (_, Outcome::Failed(_)) => Evidence::Silent,
+            (_, Outcome::Passed(_) | Outcome::Unknown(_)) => Evidence::None,
+        }
     }
 
     pub(super) async fn probe(&mut self, numbers: &Numbers) -> Outcome {

@@ -5,6 +5,7 @@
 
 mod change_reporter;
 mod checks;
+mod dead_hosts;
 mod file;
 mod method;
 mod misc;
@@ -15,11 +16,12 @@ pub(crate) mod summary;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::Arc;
 
 use anyhow::Context;
 use leasehold_dataplane::Sources;
-use leasehold_dataplane::checker::{Health, suspended};
+use leasehold_dataplane::checker::{Health, Hosts, suspended};
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{
     Config, GroupId, NodeId, Overrides, RealName, VirtualServer, overridden_since,
@@ -64,9 +66,16 @@ pub(crate) struct Inputs {
 /// Runs until the daemon closes the input channels.
 pub(crate) async fn run(inputs: Inputs) {
     let Inputs { mut state, mut open, health, reasons, check_results, .. } = inputs;
+    let hosts = watch::Sender::new(Hosts::default());
+    let mut pings = pin!(dead_hosts::run(
+        hosts.clone(),
+        health.clone(),
+        inputs.sources.clone(),
+        inputs.sockets
+    ));
     let mut thread = Thread {
         node: inputs.node,
-        checks: Checks::new(inputs.numbers, inputs.sources, inputs.sockets),
+        checks: Checks::new(inputs.numbers, inputs.sources, inputs.sockets, hosts),
         checked: CheckedConfig::default(),
         config: Arc::default(),
         overrides: Arc::default(),
@@ -96,6 +105,7 @@ pub(crate) async fn run(inputs: Inputs) {
             }
             () = wake::at_boot(held_until) => thread.handle_hold_down_end(),
             () = check_results.asked() => check_results.answer(thread.checks.last_results()),
+            never = &mut pings => match never {},
             (name, why) = thread.checks.next_change() => thread.handle_result(name, why),
         }
     }
@@ -223,7 +233,8 @@ impl Thread {
     }
 }
 
-/// Raises the limit on open files. Returns how many sockets checks may use: a quarter of the limit.
+/// Raises the limit on open files. Returns how many probes may run at once. A probe has up to four
+/// sockets, so together they leave half of the limit.
 pub(crate) fn socket_limit() -> anyhow::Result<usize> {
     use nix::sys::resource::{Resource, getrlimit, setrlimit};
     let (soft, hard) =
@@ -232,6 +243,6 @@ pub(crate) fn socket_limit() -> anyhow::Result<usize> {
         Ok(()) => hard,
         Err(_) => soft,
     };
-    let quarter = usize::try_from(limit / 4).unwrap_or(usize::MAX);
-    Ok(quarter.clamp(1, MAX_CONCURRENT_PROBES))
+    let probes = usize::try_from(limit / 8).unwrap_or(usize::MAX);
+    Ok(probes.clamp(1, MAX_CONCURRENT_PROBES))
 }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_dataplane::checker::{Checker, Effect};
+use leasehold_dataplane::checker::{Checker, Effect, Hosts};
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::BootNanos;
 use leasehold_node_core::observability::last_result::{LastResult, ResultKind};
@@ -36,6 +36,8 @@ pub(super) struct Scheduler {
     probes: JoinSet<(Number, Method, Outcome, Duration)>,
     file_numbers: watch::Receiver<Numbers>,
     sockets: Arc<Semaphore>,
+    /// Learns from every probe whether its host has answered.
+    hosts: watch::Sender<Hosts>,
 }
 
 pub(super) struct Scheduled {
@@ -53,7 +55,11 @@ pub(super) struct Scheduled {
 }
 
 impl Scheduler {
-    pub(super) fn new(file_numbers: watch::Receiver<Numbers>, sockets: usize) -> Self {
+    pub(super) fn new(
+        file_numbers: watch::Receiver<Numbers>,
+        sockets: usize,
+        hosts: watch::Sender<Hosts>,
+    ) -> Self {
         Self {
             checks: BTreeMap::new(),
             added: 0,
@@ -62,6 +68,7 @@ impl Scheduler {
             probes: JoinSet::new(),
             file_numbers,
             sockets: Arc::new(Semaphore::new(sockets)),
+            hosts,
         }
     }
 
@@ -96,6 +103,11 @@ impl Scheduler {
         }
     }
 
+    pub(super) fn forget_unchecked_hosts(&self) {
+        let checked = self.checks.values().map(|check| check.id.1.ip()).collect();
+        self.hosts.send_modify(|hosts| hosts.retain(&checked));
+    }
+
     pub(super) fn last_result(&self, number: Number) -> LastResult {
         self.checks.get(&number).map(|check| check.last.clone()).unwrap_or_default()
     }
@@ -119,6 +131,8 @@ impl Scheduler {
                 Some(ended) = self.probes.join_next() => {
                     let Ok((number, method, outcome, took)) = ended else { continue };
                     let Some(check) = self.checks.get_mut(&number) else { continue };
+                    let evidence = method.evidence(&outcome);
+                    self.hosts.send_if_modified(|hosts| hosts.handle_probe(check.id.1, evidence, boot_now()));
                     let has_changed = check.handle_outcome(method, &outcome, took);
                     self.schedule(number);
                     if has_changed {

@@ -59,6 +59,7 @@ pub(crate) async fn run(inputs: Inputs) {
         retired: true,
         health_at: Instant::now(),
         has_new_health: false,
+        needs_pass: false,
         periodic: PeriodicSchedule::new(Instant::now()),
         probes: ServiceProbes::default(),
         inputs,
@@ -79,6 +80,8 @@ struct Services {
     /// The earliest time at which a change of health alone triggers a reconcile.
     health_at: Instant,
     has_new_health: bool,
+    /// The balancer has asked for a full reconcile.
+    needs_pass: bool,
     periodic: PeriodicSchedule,
 }
 
@@ -100,6 +103,10 @@ impl Services {
                     self.has_new_health = true;
                 }
                 () = tokio::time::sleep_until(self.health_at), if self.has_new_health => self.reconcile(),
+                () = self.inputs.servers.needs_pass() => {
+                    self.needs_pass = true;
+                    self.reconcile();
+                }
                 () = tokio::time::sleep_until(self.periodic.due) => {
                     self.reconcile();
                     if self.inputs.servers.is_unused(&self.applied.0.state.config) {
@@ -124,13 +131,16 @@ impl Services {
         let is_periodic = begun >= self.periodic.due;
         let is_full = servers.put_rules(desired, false)
             || !servers.amend(&self.applied, &before)
+            || self.needs_pass
             || is_periodic;
         if is_full {
             servers.put(desired, health);
             self.retired = false;
+            self.needs_pass = false;
         }
         wait_for_connections(desired, &before.0);
         self.inputs.services_ready.send_replace(desired.serial);
+        servers.hide_refusals();
         if is_periodic {
             servers.put_rules(desired, true);
         }

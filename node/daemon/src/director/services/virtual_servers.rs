@@ -7,18 +7,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
-use leasehold_dataplane::service::{self, Drains, Health, Key, ReplyMonitor, Table};
+use leasehold_dataplane::service::{self, Drains, Health, Key, ReplyMonitor, Service, Table};
+use leasehold_dataplane::tickle::ClientConnection;
 use leasehold_dataplane::{
-    Balancer, BalancerError, DesiredServices, Failures, IpvsSysctl, Owned, PassResult, RuleTable,
-    ServiceRecord, returning, sync_pace,
+    Balancer, BalancerError, DesiredServices, Failures, IpvsSysctl, Owned, PassResult,
+    RefusalTable, RuleTable, ServiceRecord, expiry, sync_pace,
 };
 use leasehold_model::{
     Config, Dataplane, GroupId, NodeId, Problem, VirtualServer, overridden_since,
 };
+use leasehold_node_core::host::tickles::{ByVip, by_vip};
 use leasehold_node_core::lease::member::{Desired, synced_groups};
 use leasehold_node_core::lease::report::ServiceFailures;
 use leasehold_raft::state::State;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 
 use super::forwarding::Forwarding;
 use super::packet_rules::Rules;
@@ -41,10 +43,13 @@ pub(crate) struct VirtualServers {
     /// The failures of the last reconcile, so that each is logged only once.
     logged_failures: BTreeMap<Key, String>,
     logged_global_error: Option<String>,
-    logged_sysctl_error: Option<String>,
+    logged_sysctl_warnings: Vec<String>,
     /// The sysctls that the services in `table` need.
     sysctls: Vec<IpvsSysctl>,
     rules: Rules,
+    refusals: RefusalTable,
+    /// To the tickles thread, which ends with the kernel thread: the connections that were ended.
+    ended: mpsc::WeakSender<ByVip>,
     /// Groups that can't be served in full.
     failures: ServiceFailures,
     forwarding: Forwarding,
@@ -61,15 +66,18 @@ impl VirtualServers {
         node: NodeId,
         path: &Path,
         loads: watch::Sender<Loads>,
+        ended: mpsc::WeakSender<ByVip>,
     ) -> std::io::Result<Self> {
         Ok(Self {
             node,
             loads,
             logged_failures: BTreeMap::new(),
             logged_global_error: None,
-            logged_sysctl_error: None,
+            logged_sysctl_warnings: Vec::new(),
             sysctls: Vec::new(),
             rules: Rules::default(),
+            refusals: RefusalTable::default(),
+            ended,
             journal: ServiceRecord::open(path)?,
             balancer: None,
             drains: Drains::default(),
@@ -120,6 +128,7 @@ impl VirtualServers {
             || state.members.contains_key(&self.node) != old.members.contains_key(&self.node)
             || desired.open.since(&before.open).any(|(group, ..)| self.has_services(state, *group))
             || self.failures.list().next().is_some()
+            || !health.has_same_dead_hosts(health_before)
         {
             return false;
         }
@@ -130,8 +139,7 @@ impl VirtualServers {
         }
         let served = served_here(self.node, desired);
         let excerpt = state.config.excerpt(&names);
-        let mut table =
-            service::desired(&excerpt, &state.groups, &served, health, &state.overrides);
+        let mut table = desired_table(&excerpt, desired, &served, health);
         table.retain(|key, service| self.table.get(key) != Some(service));
         let is_done = table.is_empty()
             || service::amend(&table, &self.table)
@@ -167,7 +175,7 @@ impl VirtualServers {
         // Retry rejected services of groups held elsewhere. The next `retire` removes them again.
         let tried = self.failures.due(&served, boot_now());
         served.extend(&tried);
-        self.table = service::desired(config, &state.groups, &served, health, &state.overrides);
+        self.table = desired_table(config, desired, &served, health);
         let idle = self.table.is_empty() && self.journal.keys().is_empty();
         let failures = if idle
             && config.global.lvs_sync_daemon.is_none()
@@ -208,31 +216,15 @@ impl VirtualServers {
             let sync = service::sync(config, &desired.state.groups, &open)?;
             Some(service::Sync { daemon: sync.daemon.at(&member.name), ..sync })
         });
-        let services = DesiredServices {
-            table: &self.table,
-            owned: self.journal.keys(),
-            sync: sync.as_ref(),
-            end_sync: self.journal.has(Owned::SyncDaemon) && sync.is_none(),
-            timeouts: config.global.lvs_timeouts,
-            drain_for: drain_for(config),
-        };
-        let choice = config.global.dataplane;
-        let put = put(&mut self.balancer, choice, &services, &mut self.drains)
-            // Retry once with a new balancer: the old netlink socket may have lost a reply.
-            .or_else(|_| put(&mut self.balancer, choice, &services, &mut self.drains));
-        match put {
-            Ok(PassResult {
-                mut failures,
-                sync_error: unsynced,
-                loads,
-                others_persist,
-                has_others,
-            }) => {
+        // Retry once with a new balancer: the old netlink socket may have lost a reply.
+        let pass = self.pass(config, &open, sync.as_ref());
+        match pass.or_else(|_| self.pass(config, &open, sync.as_ref())) {
+            Ok(PassResult { mut failures, sync_error: unsynced, loads, ended, has_others }) => {
+                self.tell_clients(ended);
                 self.switch_sysctls_on(desired, &mut failures);
                 self.pass_firewalld(config, has_others);
                 sync_pace::reconcile(sync.is_some(), &mut self.journal);
                 self.loads.send_replace(Arc::new(loads));
-                self.reconcile_persistence_sysctl(others_persist);
                 // A sync daemon that could not be stopped stays in the journal.
                 if unsynced.is_none() && sync.is_none() {
                     drop(self.journal.note(Owned::SyncDaemon, false));
@@ -247,6 +239,70 @@ impl VirtualServers {
                 groups.into_iter().map(|group| (group, error.to_string())).collect()
             }
         }
+    }
+
+    /// Programs the table with the configured balancer, IPVS or nftables. Opening one balancer removes
+    /// our services from the other balancer. After an error, the balancer is closed.
+    fn pass(
+        &mut self,
+        config: &Config,
+        open: &BTreeSet<GroupId>,
+        sync: Option<&service::Sync>,
+    ) -> Result<PassResult, BalancerError> {
+        let choice = config.global.dataplane;
+        let end_sync = self.journal.has(Owned::SyncDaemon) && sync.is_none();
+        let mut balancer = match self.balancer.take().filter(|(is, _)| *is == choice) {
+            Some((_, balancer)) => balancer,
+            None => {
+                expiry::restore(&mut self.journal);
+                Balancer::open_alone(choice, self.journal.keys(), end_sync)?
+            }
+        };
+        if let Balancer::Ipvs(ipvs) = &mut balancer {
+            let nodest_conn = config.global.expire_nodest_conn.unwrap_or(true)
+                && service::needs_expire_nodest_conn(&self.table, open);
+            let warnings = ipvs.set_expiry(&self.table, nodest_conn, &mut self.journal)?;
+            for new in warnings.iter().filter(|why| !self.logged_sysctl_warnings.contains(why)) {
+                tracing::warn!("{new}");
+            }
+            self.logged_sysctl_warnings = warnings;
+        }
+        let services = DesiredServices {
+            table: &self.table,
+            owned: self.journal.keys(),
+            sync,
+            end_sync,
+            timeouts: config.global.lvs_timeouts,
+            drain_for: drain_for(config),
+        };
+        let result = balancer.apply(&services, &mut self.drains, boot_now())?;
+        self.balancer = Some((choice, balancer));
+        Ok(result)
+    }
+
+    /// Waits until the balancer needs a [`put`](Self::put) to end connections.
+    pub(crate) async fn needs_pass(&self) {
+        match &self.balancer {
+            Some((_, balancer)) => balancer.needs_pass().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    fn tell_clients(&self, ended: Vec<ClientConnection>) {
+        if ended.is_empty() {
+            return;
+        }
+        tracing::info!("ended {} connections of real servers that are down", ended.len());
+        if self.ended.upgrade().is_some_and(|tickles| tickles.try_send(by_vip(ended)).is_err()) {
+            tracing::warn!(
+                "too many lists of connections are queued, so these clients are not told"
+            );
+        }
+    }
+
+    /// Updates the rules that hide refusals. Call it after the services are programmed.
+    pub(crate) fn hide_refusals(&mut self) {
+        self.refusals.reconcile(&self.table, &mut self.journal);
     }
 
     /// A service fails if a sysctl that its group needs can't be set.
@@ -290,17 +346,6 @@ impl VirtualServers {
         }
     }
 
-    /// Reconciles the sysctl that keeps persistent clients away from real servers of weight 0.
-    fn reconcile_persistence_sysctl(&mut self, others_persist: bool) {
-        let why = returning::reconcile(&self.table, others_persist, &mut self.journal);
-        if let Some(why) =
-            why.as_ref().filter(|why| self.logged_sysctl_error.as_ref() != Some(*why))
-        {
-            tracing::warn!("{why}");
-        }
-        self.logged_sysctl_error = why;
-    }
-
     /// Logs an error that affects all services, once.
     fn log_global_error(&mut self, why: Option<String>) {
         if let Some(why) =
@@ -328,6 +373,9 @@ impl VirtualServers {
 
     /// Removes the services that no open group needs. Call it after their addresses are unbound.
     pub(crate) fn retire(&mut self) {
+        if self.table.is_empty() {
+            expiry::restore(&mut self.journal);
+        }
         let Some((_, balancer)) = &mut self.balancer else { return };
         let left = match balancer.remove_stale(&self.table, self.journal.keys()) {
             Ok(failures) => {
@@ -343,7 +391,6 @@ impl VirtualServers {
             }
         };
         if self.table.is_empty() {
-            self.reconcile_persistence_sysctl(false);
             self.sysctls.clear();
         }
         IpvsSysctl::restore(&self.sysctls, &mut self.journal);
@@ -367,6 +414,7 @@ impl VirtualServers {
         self.table.clear();
         self.retire();
         RuleTable::clear(&mut self.journal);
+        std::mem::take(&mut self.refusals).clear(&mut self.journal);
     }
 
     /// The groups with a NAT service whose connections get no replies.
@@ -384,21 +432,17 @@ impl VirtualServers {
     }
 }
 
-/// Programs the services with the configured balancer, IPVS or nftables. Opening one balancer
-/// removes our services from the other balancer. After an error, the balancer is closed.
-fn put(
-    balancer: &mut Option<(Dataplane, Balancer)>,
-    choice: Dataplane,
-    services: &DesiredServices<'_>,
-    drains: &mut Drains,
-) -> Result<PassResult, BalancerError> {
-    let mut opened = match balancer.take().filter(|(is, _)| *is == choice) {
-        Some((_, opened)) => opened,
-        None => Balancer::open_alone(choice, services.owned, services.end_sync)?,
-    };
-    let done = opened.apply(services, drains, boot_now())?;
-    *balancer = Some((choice, opened));
-    Ok(done)
+/// The services of the groups in `served`. Of these, only the open groups end connections.
+fn desired_table(
+    config: &Config,
+    Desired { state, open, .. }: &Desired,
+    served: &BTreeSet<GroupId>,
+    health: &Health,
+) -> Table {
+    let mut table = service::desired(config, &state.groups, served, health, &state.overrides);
+    let standing_by = table.values_mut().filter(|service| !open.contains_key(&service.group));
+    standing_by.for_each(Service::stand_by);
+    table
 }
 
 /// The groups whose services belong in this kernel: the open groups, or the [`synced_groups`] if

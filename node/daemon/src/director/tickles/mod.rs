@@ -35,7 +35,8 @@ pub(crate) struct Inputs {
     pub(crate) state: watch::Receiver<Arc<State>>,
     pub(crate) desired: watch::Receiver<Desired>,
     pub(crate) holding: Holding,
-    /// From the kernel thread: the connections of VIPs that have left.
+    /// Connections whose clients must be told. The kernel thread sends those of VIPs that have left,
+    /// and the services thread those that it has ended.
     pub(crate) stranded: mpsc::Receiver<ByVip>,
     /// The lists of other directors.
     pub(crate) received: mpsc::Receiver<(NodeId, ByVip)>,

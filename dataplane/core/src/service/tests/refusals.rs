@@ -1,0 +1,53 @@
+//! Refusals are hidden only where the client's repeated SYN will find another server.
+
+use leasehold_model::{CheckKind, PoolCheck};
+
+use super::failed::{Fault, failing, pool};
+use super::*;
+use crate::service::refusal_chains;
+
+fn is_hidden(fault: Fault, change: impl FnOnce(&mut VirtualServer)) -> bool {
+    let mut server = pool();
+    change(&mut server);
+    let hidden = failing(server, fault).into_values().next().unwrap().hides_refusals_at;
+    hidden.inspect(|address| assert_eq!(*address, at("10.0.0.1:80"))).is_some()
+}
+
+fn check(kind: CheckKind, port: Option<u16>) -> Option<Box<PoolCheck>> {
+    Some(Box::new(PoolCheck { port, ..PoolCheck::new(kind) }))
+}
+
+#[test]
+fn the_last_server_refuses_its_clients_at_once() {
+    assert!(is_hidden(Fault::Down, |_| ()));
+    assert!(is_hidden(Fault::None, |server| server.real_servers.truncate(2)));
+    assert!(!is_hidden(Fault::Down, |server| server.real_servers.truncate(2)));
+}
+
+#[test]
+fn the_virtual_servers_check_must_watch_that_very_port() {
+    assert!(is_hidden(Fault::None, |server| server.check = check(CheckKind::Tcp, Some(80))));
+    assert!(!is_hidden(Fault::None, |server| server.check = check(CheckKind::Tcp, Some(81))));
+    assert!(!is_hidden(Fault::None, |server| server.check = check(CheckKind::Ping, None)));
+    assert!(!is_hidden(Fault::None, |server| server.check = None));
+    assert!(is_hidden(Fault::None, |server| server.real_servers[0].address.set_port(8080)));
+    assert!(!is_hidden(Fault::None, |server| {
+        server.extra_ports.push(443.into());
+        server.real_servers[0].address.set_port(443);
+    }));
+}
+
+#[test]
+fn only_tcp_by_nat_has_refusals_to_hide() {
+    assert!(!is_hidden(Fault::None, |server| server.lb_kind = Forward::Dr));
+    assert!(!is_hidden(Fault::None, |server| server.protocol = Protocol::Udp));
+}
+
+#[test]
+fn the_rules_need_no_conntrack() {
+    let text = refusal_chains(&[at("10.0.0.1:80"), at("[fd00::1]:443")].into());
+    assert!(text.contains("ip saddr . tcp sport { 10.0.0.1 . 80 } drop"), "{text}");
+    assert!(text.contains("ip6 saddr . tcp sport { fd00::1 . 443 } drop"), "{text}");
+    assert!(!text.contains("ct "), "{text}");
+    assert_eq!(refusal_chains(&[].into()), "");
+}

@@ -1,0 +1,74 @@
+//! Finds a silent server soon, without mistaking lost packets or a slow reply for silence.
+
+use std::time::Duration;
+
+use leasehold_model::{Check, CheckKind, FIRST_ANSWER_MS};
+use tokio::time::sleep;
+
+use super::{CheckError, Target, tcp};
+
+/// The timers of a check with [`Check::overlaps_attempts`].
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Overlap {
+    /// The timeout of a TCP handshake.
+    pub(super) handshake: Duration,
+    /// The time between the starts of two attempts.
+    stagger: Duration,
+    interval: Duration,
+}
+
+impl Overlap {
+    pub(super) fn of(check: &Check) -> Option<Self> {
+        let millis = |ms: u32| Duration::from_millis(ms.into());
+        let short = millis(check.connect_timeout_ms.min(FIRST_ANSWER_MS));
+        let has_reply = matches!(check.kind, CheckKind::Http(_));
+        check.overlaps_attempts.then(|| Self {
+            handshake: if has_reply { short } else { millis(check.connect_timeout_ms) },
+            stagger: short / 4,
+            interval: millis(check.delay_loop_ms),
+        })
+    }
+}
+
+/// Makes up to three attempts that overlap, and returns the first result. Each attempt has its own
+/// timeout, so that of the first ends them all.
+pub(super) async fn first<T, F: Future<Output = Result<T, CheckError>>>(
+    target: &Target,
+    attempt: impl Fn() -> F,
+) -> Result<T, CheckError> {
+    let later = |nth| {
+        let attempt = &attempt;
+        async move {
+            sleep(target.overlap?.stagger * nth).await;
+            // Boxed, because a later attempt is rarely made.
+            Some(Box::pin(attempt()).await)
+        }
+    };
+    tokio::select! {
+        biased;
+        result = attempt() => result,
+        Some(result) = later(1) => result,
+        Some(result) = later(2) => result,
+    }
+}
+
+/// Waits for a `probe` whose reply may take seconds, and meanwhile makes a handshake at each interval.
+/// So a server that stops or dies during a slow reply is found as soon as any other.
+pub(super) async fn watched(
+    target: &Target,
+    probe: impl Future<Output = Result<(), CheckError>>,
+) -> Result<(), CheckError> {
+    let Some(Overlap { interval, .. }) = target.overlap else { return probe.await };
+    let handshakes = async {
+        let handshake = tcp::Handshake::default();
+        loop {
+            sleep(interval).await;
+            Box::pin(handshake.probe(target)).await?;
+        }
+    };
+    tokio::select! {
+        biased;
+        result = probe => result,
+        failure = handshakes => failure,
+    }
+}

@@ -1,0 +1,116 @@
+//! Keeps the rules that [hide refusals](refusal_chains) in an nftables table of their own.
+//!
+//! A thread of its own runs `nft`, so that no takeover waits for it. A failure is only logged: without
+//! the rules, a refusal reaches its client.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+use leasehold_dataplane_core::service::{Table, refusal_chains};
+
+use crate::nftables::NftError;
+use crate::rule_table::OwnTable;
+use crate::{Owned, ServiceRecord};
+
+const TABLE: &str = "leasehold-refusals";
+
+/// How often the table is checked for outside changes.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+
+type Addresses = BTreeSet<SocketAddr>;
+
+#[derive(Debug, Default)]
+pub struct RefusalTable {
+    wanted: Addresses,
+    thread: Option<(mpsc::Sender<Addresses>, JoinHandle<()>)>,
+}
+
+impl RefusalTable {
+    /// Follows the services of `table`, without waiting. Call it after the balancer has got them.
+    pub fn reconcile(&mut self, table: &Table, record: &mut ServiceRecord) {
+        let wanted: Addresses =
+            table.values().filter_map(|service| service.hides_refusals_at).collect();
+        let is_left_behind = self.thread.is_none() && record.has(Owned::RefusalTable);
+        if wanted == self.wanted && !is_left_behind {
+            return;
+        }
+        if self.thread.is_none() {
+            record.note_or_warn(Owned::RefusalTable, true);
+            let (sender, receiver) = mpsc::channel();
+            let thread = std::thread::Builder::new().name("refusals".to_owned());
+            match thread.spawn(move || run(&receiver)) {
+                Ok(thread) => self.thread = Some((sender, thread)),
+                Err(error) => {
+                    return tracing::debug!(%error, "cannot start the thread for refusals");
+                }
+            }
+        }
+        if let Some((sender, _)) = &self.thread {
+            // The thread ends only with the sender.
+            let _ = sender.send(wanted.clone());
+        }
+        self.wanted = wanted;
+    }
+
+    /// Ends the thread, and removes the table if the `record` lists it.
+    pub fn clear(self, record: &mut ServiceRecord) {
+        if let Some((sender, thread)) = self.thread {
+            drop(sender);
+            drop(thread.join());
+        }
+        if !record.has(Owned::RefusalTable) {
+            return;
+        }
+        match delete(&mut OwnTable::default()) {
+            Ok(()) => record.note_or_warn(Owned::RefusalTable, false),
+            Err(error) => {
+                tracing::warn!(%error, "cannot remove an nftables table; run `nft delete table inet {TABLE}`");
+            }
+        }
+    }
+}
+
+fn delete(table: &mut OwnTable) -> Result<(), NftError> {
+    match table.delete(TABLE) {
+        // Without `nft` or kernel support, we never created the table.
+        Err(NftError::Missing | NftError::Refused(_)) => Ok(()),
+        result => result,
+    }
+}
+
+fn run(requests: &mpsc::Receiver<Addresses>) {
+    let mut table = OwnTable::default();
+    let mut chains = String::new();
+    let mut pause = Duration::MAX;
+    let mut logged = None;
+    loop {
+        match requests.recv_timeout(pause) {
+            Ok(first) => chains = refusal_chains(&requests.try_iter().last().unwrap_or(first)),
+            Err(RecvTimeoutError::Timeout) => {}
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+        let result =
+            if chains.is_empty() { delete(&mut table) } else { table.put(TABLE, chains.clone()) };
+        pause = match result {
+            Ok(()) if chains.is_empty() => Duration::MAX,
+            Ok(()) => REPAIR_INTERVAL,
+            Err(_) => RETRY_INTERVAL,
+        };
+        let why = result.err().map(|error| match error {
+            NftError::Missing => {
+                "the program nft is missing; install the package nftables".to_owned()
+            }
+            NftError::Run(_) | NftError::Refused(_) => error.to_string(),
+        });
+        if let Some(why) = why.filter(|why| logged.as_ref() != Some(why)) {
+            tracing::warn!(
+                "a real server that stops will refuse clients for up to a second: {why}"
+            );
+            logged = Some(why);
+        }
+    }
+}
