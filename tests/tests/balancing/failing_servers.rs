@@ -8,6 +8,7 @@ use leasehold_lab::cluster::Plan;
 use leasehold_lab::site::{LATER, NatSite, ask, ask_often, plan, table};
 use leasehold_lab::vm::with_module;
 use leasehold_lab::{Host, Result, Signal, until};
+use leasehold_tests::examples;
 
 const NODEST_CONN: &str = "/proc/sys/net/ipv4/vs/expire_nodest_conn";
 
@@ -79,6 +80,9 @@ impl Client {
 #[test]
 fn only_the_last_server_refuses_a_client() -> Result<()> {
     let mut site = start("")?;
+    let config = NatSite::config("rr", [1, 1, 1], "");
+    let instance = config.split("[[virtual_server]]").next().unwrap_or_default();
+    site.cluster.apply("toml", &format!("{instance}{}", examples("balancing.md", "toml")[0]))?;
     let has_rule = |site: &NatSite| {
         director(site).run("nft", &["list", "table", "inet", "leasehold-refusals"]).is_ok()
     };
