@@ -194,7 +194,7 @@ impl Load {
             LabError::Argument(format!("{error}; keepalived's last output:\n  {last}"))
         };
         self.settle(&target, daemon.process()).map_err(with_output)?;
-        let mut row = self.measure("keepalived", target, daemon.process())?;
+        let mut row = self.measure("keepalived", target.watch, daemon.process())?;
         let lines = daemon.process().output();
         row.down = lines.iter().filter(|line| line.contains("Removing service")).count();
         Ok(row)
@@ -206,6 +206,7 @@ impl Load {
             cluster::Plan { subnet: SUBNET, directors: 1, ..cluster::Plan::as_shipped(binary) };
         let cluster = Cluster::start(&plan)?;
         let target = Target::start(&cluster.lan, self.kind, &[&cluster.nodes()[0].host])?;
+        cluster.nodes()[0].host.sysctl("net.ipv4.ip_forward", "1")?;
         let lease = instance("lease", 1, &[VIP.into()]);
         cluster.apply("toml", &lease)?;
         cluster.wait_for_holder("lease")?;
@@ -220,7 +221,7 @@ impl Load {
         cluster.apply("toml", &(lease + &others + &servers))?;
         self.settle(&target, cluster.daemon(0)?)?;
         let before = Histogram::read(&status(&cluster)?)?;
-        let mut row = self.measure("leasehold", target, cluster.daemon(0)?)?;
+        let mut row = self.measure("leasehold", target.watch, cluster.daemon(0)?)?;
         row.renewals = Histogram::read(&status(&cluster)?)?.since(&before);
         row.idle = Some(idle);
         row.down = down(&cluster)?;
@@ -260,7 +261,7 @@ impl Load {
         process.tree().into_iter().try_for_each(|pid| keep(pid, "0"))
     }
 
-    fn measure(self, system: &'static str, target: Target, process: &Process) -> Result<Row> {
+    fn measure(self, system: &'static str, watch: SynWatch, process: &Process) -> Result<Row> {
         let (meter, from_ns) = (Meter::start(process), now_ns());
         let mut descriptors = 0;
         let until_ns = from_ns + self.span.as_nanos() as u64;
@@ -272,7 +273,7 @@ impl Load {
         let (cpu_percent, rss_mib) = (meter.cpu_percent(process), tree_rss_mib(process));
         // Let the capture collect the last probes.
         wait_out(Duration::from_millis(100))?;
-        let captured = target.watch.stop()?;
+        let captured = watch.stop()?;
         let span = Span { from_ns, until_ns, interval_ns: INTERVAL.as_nanos() as u64 };
         Ok(Row {
             system,
