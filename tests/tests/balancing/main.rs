@@ -12,4 +12,5 @@ mod new_real_server;
 mod one_network;
 mod overrides;
 mod realserver;
+mod returning_director;
 mod server_notifications;

@@ -159,12 +159,12 @@ fn a_real_server_that_only_one_director_cannot_reach_is_reported() -> Result<()>
     let leader = wait_for_seen(std::slice::from_ref(&cut_off))?;
     let others: Vec<_> = names.iter().filter(|name| **name != cut_off).cloned().collect();
     let expected = format!(
-        "{WEB}: real server {nine} is down for {cut_off} (holder) and up for {}; check the path \
-         from {cut_off}",
+        "{WEB}: real server {nine} is down for {cut_off} (holder) and up for {}; their checks",
         others.join(" and ")
     );
     let explained = cluster.cli(holder, &["explain", "VI_1"])?;
     assert!(explained.contains(&expected), "{explained}");
+    assert!(explained.contains(&format!("check the path from {cut_off}")), "{explained}");
     println!("{explained}");
     let status = cluster.cli(leader, &["status"])?;
     let note = format!("down for {cut_off}, up for {}", others.join(" "));

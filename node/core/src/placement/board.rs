@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{GroupId, NodeId};
 
+use super::failed_servers::Homes;
 use super::rank::Rank;
 use super::{Candidacy, Comparison, Director, PlacementSlot};
 
@@ -36,6 +37,8 @@ pub(super) struct Board<'a> {
     /// Indexed by slot, then by director. Computed on first use.
     candidacies: Vec<OnceCell<Vec<Candidacy>>>,
     load: Load,
+    /// Computed on first use.
+    pub(super) homes: OnceCell<Homes>,
 }
 
 impl<'a> Board<'a> {
@@ -52,7 +55,7 @@ impl<'a> Board<'a> {
                 *load.entry(node).or_default() += 1;
             }
         }
-        Self { directors, slots, leader, comparison, candidacies, load }
+        Self { directors, slots, leader, comparison, candidacies, load, homes: OnceCell::new() }
     }
 
     /// Each director's eligibility and rank for the slot, in the order of `directors`.

@@ -169,7 +169,7 @@ impl<'a> Comparison<'a> {
             let mut names = slot.members.iter().map(|(name, _)| Some(*name));
             names.all(|name| report.conditions.find(name, Code::RealServersRecovered).is_none())
                 // Older members do not report the condition, so compare the real servers too.
-                && report.down.as_ref().zip(own).is_some_and(|(down, own)| down.lacks_some_of(own))
+                && report.down.as_ref().zip(own).is_some_and(|(down, own)| !down.is_incomplete && down.lacks_some_of(own))
         })
     }
 

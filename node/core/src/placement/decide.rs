@@ -31,6 +31,8 @@ pub(super) enum Awaited {
     Checks,
     /// Agreement on the real servers of a shared instance, which may end the wait early.
     RealServers,
+    /// The next holder's finding the real servers that are down, which may end the wait early.
+    FailedServers,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -194,7 +196,13 @@ impl Round<'_> {
         let best =
             self.board.best(index, |node, _| due.get(&node).is_some_and(|at| *at <= self.now));
         match (best, due.into_values().min()) {
-            (Some(to), _) => self.move_once_checked(slot, to, Cause::Preempted),
+            (Some(to), _) => {
+                let is_favoured =
+                    self.board.rank(index, to).is_some_and(|rival| rival.is_favoured_over(own));
+                let due = self.due(slot, to, preempt_delay(slot));
+                let wait = self.wait_for_failed_servers(index, to, due).filter(|_| !is_favoured);
+                wait.unwrap_or_else(|| self.move_once_checked(slot, to, Cause::Preempted))
+            }
             (None, Some(at)) => Ruling::WaitUntil(at, Awaited::Delay),
             (None, None) => Ruling::Stay(Stay::Settled(hindered)),
         }
@@ -226,7 +234,7 @@ impl Round<'_> {
     /// least two: 3 and 1 become 2 and 2, but 2 and 1 would swap for ever.
     fn balance(&mut self) -> Option<(usize, Ruling)> {
         let mut best: Option<(usize, usize, NodeId)> = None;
-        let mut next: Option<(BootNanos, usize)> = None;
+        let mut next: Option<(usize, Ruling)> = None;
         let steady_at = self.loads_steady_at();
         for (index, slot) in self.board.slots.iter().enumerate() {
             let pinned = slot.pin.is_some_and(|pin| self.board.may_hold(index, pin));
@@ -249,16 +257,17 @@ impl Round<'_> {
                 }
                 let due = self.due(slot, node, preempt_delay(slot).max(BALANCE_AFTER));
                 let due = due.max(steady_at[&holder]);
-                if due > self.now {
-                    next = next.into_iter().chain([(due, index)]).min();
+                let delay = (due > self.now).then_some(Ruling::WaitUntil(due, Awaited::Delay));
+                if let Some(wait) = delay.or_else(|| self.wait_for_failed_servers(index, node, due))
+                {
+                    let all = next.into_iter().chain([(index, wait)]);
+                    next = all.min_by_key(|(_, wait)| wait.end_of_wait());
                 } else if best.is_none_or(|(widest, ..)| gap > widest) {
                     best = Some((gap, index, node));
                 }
             }
         }
-        let Some((_, index, to)) = best else {
-            return next.map(|(at, index)| (index, Ruling::WaitUntil(at, Awaited::Delay)));
-        };
+        let Some((_, index, to)) = best else { return next };
         Some((index, self.move_once_checked(&self.board.slots[index], to, Cause::Balanced)))
     }
 

@@ -24,6 +24,7 @@ mod cloud;
 mod compare;
 mod decide;
 mod explain;
+mod failed_servers;
 mod failover_preview;
 mod forecast;
 mod keepalived;
@@ -42,8 +43,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use leasehold_model::{
-    BootNanos, Cause, ConnectivityFault, Epoch, ForeignMaster, GroupId, Instance, MemberReport,
-    NodeId, Revision, Role, Tag,
+    BootNanos, Cause, Config, ConnectivityFault, Epoch, ForeignMaster, GroupId, Instance,
+    MemberReport, NodeId, Revision, Role, Tag,
 };
 use leasehold_raft_core::state::ClientRecord;
 use serde::{Deserialize, Serialize};
@@ -130,7 +131,8 @@ pub struct PlacementSlot<'a> {
     pub name: &'a str,
     /// Never empty.
     pub members: Vec<(&'a str, &'a Instance)>,
-    /// The revision of the configuration that `members` is from.
+    /// The configuration that `members` is from, and its revision.
+    pub config: &'a Config,
     pub revision: Revision,
     /// For a share, the only director that may hold it. The shares of an instance are adjacent in
     /// the list of slots.

@@ -35,8 +35,8 @@ pub const FOREIGN_ELECTION_INTERVALS: u32 = 4;
 /// Within this many ttls, a leader ends the lease of a holder that has stopped long ago.
 pub const STALE_LEASE_TTLS: u32 = 10;
 
-/// How long a director waits for its real server checks to match those of a director that serves a
-/// shared instance. If the results differ for longer, the joining director may be right.
+/// How long a director waits for its real server checks to match those of a director that serves
+/// the instance. If the results differ for longer, the waiting director may be right.
 pub const AGREES_WITHIN: Duration = Duration::from_secs(30);
 
 /// The interval between two hellos.
@@ -237,6 +237,7 @@ mod tests {
             format!("waits {} ms for an answer", YIELD_REPLY_WITHIN.as_millis()),
             format!("silent for {FOREIGN_ELECTION_INTERVALS} advert intervals"),
             format!("or after {} s", s(AGREES_WITHIN)),
+            format!("That wait ends {} s after the move was due", s(AGREES_WITHIN)),
             format!("| lost hellos | {} s", s(HELLO_INTERVAL * HELLO_ROUNDS)),
             format!("{} s, doubling up to {} s", s(BIND_RETRY.first), s(BIND_RETRY.longest)),
             format!(

@@ -114,6 +114,7 @@ pub(super) fn slots<'a>(
                 group: GroupId(group),
                 name: unit.name,
                 members: unit.members.clone(),
+                config,
                 revision: Revision(1),
                 owner: None,
                 holder,

@@ -189,6 +189,7 @@ fn members(unit: &Unit<'_>, director: &str, report: &MemberReport) -> Vec<Member
                 group: GroupId(0),
                 name,
                 members: vec![(name, instance)],
+                config: &Default::default(),
                 revision: Revision::default(),
                 owner: None,
                 holder: None,

@@ -99,6 +99,7 @@ impl<'a> PlacementInput<'a> {
                 }),
                 paused: self.state.is_paused(&unit.members),
                 members: unit.members,
+                config: &self.state.config,
                 revision: self.state.revision,
                 holder: lease.holder,
                 epoch: lease.epoch,

@@ -34,6 +34,7 @@ pub use fault_ages::FaultAges;
 pub use new_servers::NewServers;
 pub use obstacles::{Machine, obstacles};
 pub use real_servers::RealServerSummary;
+pub(crate) use real_servers::check_cycle;
 pub use script_failures::ScriptFailures;
 pub use service_failures::ServiceFailures;
 
@@ -87,6 +88,8 @@ pub enum Fact {
     ServicesLate(BTreeSet<String>),
     /// The held instances with a NAT service whose connections get no replies.
     UnansweredServices(BTreeMap<String, Problem>),
+    /// The held instances with a DR or TUN real server that completes no handshake.
+    ServersWithoutVip(BTreeMap<String, Problem>),
     RealServers {
         down: Down,
         too_few: BTreeMap<String, Condition>,
@@ -189,6 +192,7 @@ impl ReportWriter {
                     .max(self.replace(&[Code::BalancingFailed, Code::BalancingLate], all))
             }
             Fact::UnansweredServices(all) => self.replace_each(Code::NatUnanswered, &all),
+            Fact::ServersWithoutVip(all) => self.replace_each(Code::RealServerLacksVip, &all),
             Fact::Hooks(failures) => self.replace_each(Code::HookFailed, &failures),
             Fact::KilledScripts(reasons) => self.replace_each(Code::NotifyKilled, &reasons),
             Fact::UnstartableScripts(all) => self.replace_subjects(Code::NotifyCannotStart, &all),

@@ -15,7 +15,10 @@ use leasehold_raft_core::state::State;
 
 use super::Fact;
 use crate::observability::real_servers::{UNPROVEN, is_unused};
-use crate::placement::timers::CHECKED_WITHIN;
+use crate::placement::timers::{AGREES_WITHIN, CHECKED_WITHIN};
+
+/// A first check that passes changes no health, so the summary must poll for it.
+const FIRST_RESULTS_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default)]
 pub struct RealServerSummary {
@@ -28,6 +31,10 @@ pub struct RealServerSummary {
     confirmed_at: BTreeMap<ServerKey, BootNanos>,
     /// The same for the virtual servers that have just regained their quorum.
     recovered_at: BTreeMap<ServerKey, BootNanos>,
+    /// The time of the first summary.
+    started_at: Option<BootNanos>,
+    /// See [`Down::is_incomplete`].
+    is_incomplete: bool,
 }
 
 impl RealServerSummary {
@@ -62,10 +69,12 @@ impl RealServerSummary {
             self.recovered_at.extend(server.map(|server| (key, now.after(check_cycle(server)))));
         }
         self.recovered_at.retain(|key, at| *at > now && !self.confirmed_at.contains_key(key));
+        self.is_incomplete = now.since(*self.started_at.get_or_insert(now)) < AGREES_WITHIN
+            && config.virtual_servers.iter().any(|server| lacks_results(server, &health));
+        let down =
+            summary(&excerpt, &health, why, |name, real| is_unused(state, new, name, Some(real)));
         let fact = Fact::RealServers {
-            down: summary(&excerpt, &health, why, |name, real| {
-                is_unused(state, new, name, Some(real))
-            }),
+            down: Down { is_incomplete: self.is_incomplete, ..down },
             too_few: self.conditions(&config, new, now),
         };
         (self.health, self.config) = (health, config);
@@ -76,7 +85,8 @@ impl RealServerSummary {
     #[must_use]
     pub fn poll_timeout(&self, now: BootNanos) -> Option<BootNanos> {
         let all = self.confirmed_at.values().chain(self.recovered_at.values());
-        all.copied().filter(|at| *at > now).min()
+        let poll = self.is_incomplete.then(|| now.after(FIRST_RESULTS_INTERVAL));
+        all.copied().filter(|at| *at > now).chain(poll).min()
     }
 
     /// One condition for each instance. It has the severity of the worst virtual server, but a new
@@ -111,7 +121,7 @@ impl RealServerSummary {
 
     fn condition(&self, server: &VirtualServer, now: BootNanos) -> Condition {
         let Some(confirmed_at) = self.confirmed_at.get(&server.key()) else {
-            let why = format!("{} has enough real servers again", server.name());
+            let why = format!("{} now has enough real servers", server.name());
             return Condition::new(Code::RealServersRecovered, why);
         };
         let severity = match *confirmed_at <= now {
@@ -126,7 +136,7 @@ impl RealServerSummary {
 }
 
 /// The longest time that any director needs to notice and report a failure of these real servers.
-fn check_cycle(server: &VirtualServer) -> Duration {
+pub(crate) fn check_cycle(server: &VirtualServer) -> Duration {
     let cycle = |check: &Check| {
         let ms = |ms: u32| Duration::from_millis(ms.into());
         let attempt = ms(check.connect_timeout_ms);
@@ -135,6 +145,14 @@ fn check_cycle(server: &VirtualServer) -> Duration {
     };
     let checks = server.real_servers.iter().flat_map(|real| server.checks_of(real));
     checks.map(|check| cycle(&check)).max().unwrap_or_default().saturating_add(CHECKED_WITHIN)
+}
+
+/// Whether a real server counts as up only because its first check is still running.
+fn lacks_results(server: &VirtualServer, health: &Health) -> bool {
+    let is_assumed = |real: &RealServer| {
+        server.is_checked(real) && !health.has_verdict(server, real) && health.is_up(server, real)
+    };
+    !server.ha_suspend && server.real_servers.iter().any(is_assumed)
 }
 
 /// Summarizes the real servers that are down. Names `Down::NAMED_MAX` of them with their reasons
@@ -240,6 +258,25 @@ mod tests {
         let why = "192.168.1.100:2 has too few real servers".to_owned();
         assert_eq!(report(&keys[..1]), ([keys[1].clone()].into(), why, false));
         assert!(report(&keys).2);
+    }
+
+    #[test]
+    fn the_report_is_incomplete_until_the_first_results_but_not_for_long() {
+        let mut config = config(1, 1);
+        config.virtual_servers[0].real_servers[0].checks = vec![Check::new(CheckKind::Tcp)];
+        let state = State { config: Arc::new(config), ..State::default() };
+        let mut summary = RealServerSummary::default();
+        let mut is_incomplete = |health: Health, seconds: u64| {
+            let now = BootNanos(seconds * 1_000_000_000);
+            let fact = summary.handle_health((&state, &[].into()), health, |_| None, now);
+            let Fact::RealServers { down, .. } = fact else { panic!("{fact:?}") };
+            let polls = summary.poll_timeout(now) == Some(now.after(FIRST_RESULTS_INTERVAL));
+            assert_eq!(polls, down.is_incomplete);
+            down.is_incomplete
+        };
+        assert!(is_incomplete(Health::default(), 100));
+        assert!(!is_incomplete(all_down(&state.config), 101));
+        assert!(!is_incomplete(Health::default(), 130));
     }
 
     #[test]

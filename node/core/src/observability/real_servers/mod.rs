@@ -5,10 +5,13 @@ mod tests;
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::time::Duration;
 
 use leasehold_model::{Config, Down, RealName, RealServer, ServerKey};
 use leasehold_raft_core::state::State;
 use serde::Serialize;
+
+use crate::lease::report::check_cycle;
 
 /// The reason that every version reports for a real server that waits for its first results.
 pub const UNPROVEN: &str = "no health check has passed yet";
@@ -67,6 +70,9 @@ pub struct Disagreement {
     pub real_server: String,
     pub down_for: Vec<DownReport>,
     pub up_for: Vec<String>,
+    /// The directors check at different times, so they may disagree for this long without a fault.
+    #[serde(skip)]
+    pub out_of_step_for: Duration,
 }
 
 /// A director whose checks find the real server down.
@@ -101,6 +107,8 @@ pub fn disagreements(
         let all = reports.iter().zip(&never_served);
         for (report, _) in all.filter(|(_, never)| !never.contains(&server.key())) {
             match health_of(report.down.as_ref(), name) {
+                RealServerHealth::Up
+                    if report.down.as_ref().is_some_and(|own| own.is_incomplete) => {}
                 RealServerHealth::Up => up_for.push(report.name.to_owned()),
                 RealServerHealth::Down(why) => down_for.push(DownReport {
                     director: report.name.to_owned(),
@@ -111,7 +119,13 @@ pub fn disagreements(
             }
         }
         let (virtual_server, real_server) = (name.virtual_server(), name.address.to_string());
-        let found = Disagreement { virtual_server, real_server, down_for, up_for };
+        let found = Disagreement {
+            virtual_server,
+            real_server,
+            down_for,
+            up_for,
+            out_of_step_for: check_cycle(server),
+        };
         (!found.up_for.is_empty() && !found.down_for.is_empty()).then_some(found)
     };
     disputed.iter().filter_map(disagreement).collect()
@@ -142,10 +156,12 @@ impl fmt::Display for Disagreement {
             self.down_for.iter().map(|report| report.director.clone()).collect();
         write!(
             f,
-            "real server {} is down for {} and up for {}; check the path from {}",
+            "real server {} is down for {} and up for {}; their checks may only be out of step, but \
+             if this lasts over {} s, check the path from {}",
             self.real_server,
             join_names(&down),
             join_names(&self.up_for),
+            self.out_of_step_for.as_secs(),
             join_names(&from)
         )?;
         match self.down_for.first() {

@@ -66,7 +66,8 @@ fn a_disagreement_names_the_holder_and_the_path_to_check() {
     assert_eq!(
         printed,
         "  192.168.1.100:80: real server 10.0.0.9:80 is down for ds1 (holder) and up for ds2 and \
-         ds3; check the path from ds1 (ds1: no route)\n"
+         ds3; their checks may only be out of step, but if this lasts over 3 s, check the path \
+         from ds1 (ds1: no route)\n"
     );
     let printed = explained(
         &config,
@@ -75,7 +76,8 @@ fn a_disagreement_names_the_holder_and_the_path_to_check() {
     assert_eq!(
         printed,
         "  192.168.1.100:80: real server 10.0.0.9:80 is down for ds2 and ds3 and up for ds1; \
-         check the path from ds2 and ds3 (ds2: no route)\n"
+         their checks may only be out of step, but if this lasts over 3 s, check the path from \
+         ds2 and ds3 (ds2: no route)\n"
     );
 }
 
@@ -91,6 +93,8 @@ fn nothing_is_printed_if_all_reporting_directors_agree() {
         "",
         "it can't name it"
     );
+    let starting = Some(Down { is_incomplete: true, ..Down::default() });
+    assert_eq!(explained(&config, &[("ds1", all()), ("ds2", starting)]), "", "no result yet");
     let other = find(&config, "192.168.1.101:80", "10.0.0.9:80").unwrap();
     let elsewhere = [("ds1", down(&[&other], 0)), ("ds2", down(&[], 0))];
     assert_eq!(explained(&config, &elsewhere), "", "another instance");

@@ -266,6 +266,9 @@ fn when(course: &Course, first: &ForetoldMove) -> String {
         Some(Awaited::Checks) => {
             format!(" within {left}, unless pending checks of the configuration change that")
         }
+        Some(Awaited::FailedServers) => {
+            format!(" once it finds the real servers down that the holder does, or in {left}")
+        }
         Some(Awaited::RealServers) => {
             format!(" when its health checks match those of a serving director, or in {left}")
         }

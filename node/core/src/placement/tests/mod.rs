@@ -4,6 +4,7 @@ mod clients;
 mod cloud;
 mod conditions;
 mod connectivity;
+mod failed_servers;
 mod generate;
 mod maintenance;
 mod margin;

@@ -156,6 +156,7 @@ impl World {
                 group: GroupId(u32::try_from(index).unwrap()),
                 name: &group.name,
                 members: group.members(),
+                config: &self.state.config,
                 revision: self.revision,
                 owner: group.owner,
                 holder: group.holder,
