@@ -1,8 +1,8 @@
 //! Sets this machine up as a real server, and undoes that. Each change is recorded on disk before
 //! it is made, so that it can always be undone.
 //!
-//! Each change is made by the command that is printed for it: `ip`, `modprobe` or a write to
-//! `/proc/sys`.
+//! Each change is made by the command that is printed for it: `ip`, `modprobe`, `nft` or a
+//! write to `/proc/sys`.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -12,8 +12,8 @@ use std::process::Command;
 use std::time::Duration;
 
 use leasehold_dataplane_core::realserver::{
-    AppliedChange, ChangeRecord, SystemChange, VipSetup, is_replayable, leads_to, required_changes,
-    restore_command, suffices, without_state,
+    AppliedChange, ChangeRecord, SystemChange, VipSetup, is_replayable, leads_to, mss_table,
+    required_changes, restore_command, suffices, without_state,
 };
 
 /// The command timeout. It is generous, so that a pause of the machine causes no failure. The wait
@@ -58,6 +58,7 @@ type Result<T> = std::result::Result<T, RealServerError>;
 pub struct RealServers {
     path: PathBuf,
     record: ChangeRecord,
+    warnings: Vec<String>,
     _lock: File,
 }
 
@@ -82,12 +83,18 @@ impl RealServers {
         };
         // A reboot has undone all recorded changes.
         let record = if record.boot == fresh.boot { record } else { fresh };
-        Ok(Self { path, record, _lock: lock })
+        Ok(Self { path, record, warnings: Vec::new(), _lock: lock })
     }
 
     #[must_use]
     pub fn record(&self) -> &ChangeRecord {
         &self.record
+    }
+
+    /// What [`up`](Self::up) had to leave out.
+    #[must_use]
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
     }
 
     /// Makes this machine a real server of `vip`. Returns the commands that were run.
@@ -106,8 +113,15 @@ impl RealServers {
             if self.record.note(&change, &before) {
                 self.write()?;
             }
-            make(&change)?;
-            commands.push(change.to_string());
+            match (make(&change), &change) {
+                (Ok(()), _) => commands.push(change.to_string()),
+                // Most clients are served without it.
+                (Err(error), SystemChange::MssLimit(_)) => self.warnings.push(format!(
+                    "the MSS of {vip} is not lowered, so an upload hangs if its client gets no \
+                     ICMP: {error}"
+                )),
+                (Err(error), _) => return Err(error),
+            }
         }
         Ok(commands)
     }
@@ -159,6 +173,7 @@ impl RealServers {
                 }
                 SystemChange::Module { .. }
                 | SystemChange::LinkUp(_)
+                | SystemChange::MssLimit(_)
                 | SystemChange::Sysctl { .. } => {}
             }
         }
@@ -205,6 +220,10 @@ fn observe(change: &SystemChange) -> Result<Option<String>> {
         }
         SystemChange::Address { address, interface } => {
             (!interfaces_with(*address)?.contains(interface)).then(String::new)
+        }
+        SystemChange::MssLimit(vip) => {
+            let is_there = quietly("nft", &[&format!("list table {}", mss_table(*vip))]);
+            (!is_there.unwrap_or(false)).then(String::new)
         }
         SystemChange::Gateway(gateway) => {
             let routes = lasting_routes(*gateway)?;
@@ -261,6 +280,7 @@ fn undo(done: &AppliedChange) -> Result<Vec<String>> {
             (Some(interface), has_link(interface)? && has_addresses(interface)?)
         }
         SystemChange::Address { interface, .. } => (Some(interface), false),
+        SystemChange::MssLimit(_) => (None, false),
     };
     if let Some(interface) = interface {
         // If the device is gone, so is its configuration.
@@ -356,6 +376,9 @@ fn run_line(line: &str) -> Result<()> {
             |error: io::Error| RealServerError::Command(line.to_owned(), error.to_string());
         return fs::write(sysctl_path(name), value).map_err(failed);
     }
+    if let Some(script) = line.strip_prefix("nft '").and_then(|rest| rest.strip_suffix('\'')) {
+        return run("nft", &[script]).map(drop);
+    }
     let mut words = line.split_whitespace();
     let program = words.next().unwrap_or_default();
     run(program, &words.collect::<Vec<_>>()).map(drop)
@@ -368,6 +391,7 @@ fn run(program: &str, arguments: &[&str]) -> Result<String> {
         if error.kind() == io::ErrorKind::NotFound {
             return match program {
                 "modprobe" => RealServerError::Program("modprobe", "kmod"),
+                "nft" => RealServerError::Program("nft", "nftables"),
                 _ => RealServerError::Program("ip", "iproute2"),
             };
         }

@@ -48,6 +48,9 @@ pub enum SystemChange {
     },
     /// Make this gateway the only default route.
     Gateway(IpAddr),
+    /// Announce an MSS from this VIP that leaves room for the tunnel's header in 1,500 bytes.
+    /// Otherwise an upload hangs if its client gets no ICMP.
+    MssLimit(IpAddr),
 }
 
 /// A change that was applied, and the state before it.
@@ -95,6 +98,9 @@ pub fn required_changes(vip: IpAddr, setup: VipSetup) -> Vec<SystemChange> {
             // `all`, so `all` can stay unchanged and other interfaces keep their filter.
             all.push(sysctl(interface, "rp_filter", "2"));
         }
+    }
+    if setup.mode == Mode::Tun {
+        all.push(SystemChange::MssLimit(vip));
     }
     all.push(SystemChange::Address { address: vip, interface: interface.to_owned() });
     all
@@ -189,6 +195,7 @@ impl ChangeRecord {
             SystemChange::Module { .. }
             | SystemChange::LinkUp(_)
             | SystemChange::Sysctl { .. }
+            | SystemChange::MssLimit(_)
             | SystemChange::Address { .. } => before.to_owned(),
         };
         let is_new = done.before != now;
@@ -232,6 +239,7 @@ impl AppliedChange {
             SystemChange::Address { address, interface } => {
                 vec![format!("ip addr del {address}/{} dev {interface}", length(*address))]
             }
+            SystemChange::MssLimit(vip) => vec![format!("nft 'delete table {}'", mss_table(*vip))],
             SystemChange::Gateway(gateway) => {
                 let back = self.before.lines();
                 let back = back.map(|route| restore_command(*gateway, route));
@@ -247,6 +255,17 @@ impl AppliedChange {
 #[must_use]
 pub fn restore_command(gateway: IpAddr, route: &str) -> String {
     format!("ip {} route append {route}", family(gateway))
+}
+
+/// The family and the name of the nftables table for [`SystemChange::MssLimit`].
+#[must_use]
+pub fn mss_table(vip: IpAddr) -> String {
+    format!("inet leasehold_mss_{}", vip.to_string().replace(['.', ':'], "_"))
+}
+
+/// The largest MSS whose segments fit into 1,500 bytes inside a tunnel.
+fn tunnel_mss(vip: IpAddr) -> u16 {
+    if vip.is_ipv4() { 1440 } else { 1400 }
 }
 
 fn length(address: IpAddr) -> u8 {
@@ -270,6 +289,16 @@ impl fmt::Display for SystemChange {
             }
             Self::Gateway(gateway) => {
                 write!(f, "ip {} route replace default via {gateway}", family(*gateway))
+            }
+            Self::MssLimit(vip) => {
+                let (table, mss) = (mss_table(*vip), tunnel_mss(*vip));
+                let ip = if vip.is_ipv4() { "ip" } else { "ip6" };
+                write!(
+                    f,
+                    "nft 'add table {table}; add chain {table} output {{ type filter hook output \
+                     priority -150; }}; add rule {table} output {ip} saddr {vip} tcp flags & syn \
+                     == syn tcp option maxseg size > {mss} tcp option maxseg size set {mss}'"
+                )
             }
         }
     }
@@ -313,6 +342,7 @@ mod tests {
             !commands.iter().any(|command| command.contains("all.rp_filter")),
             "others keep theirs"
         );
+        assert!(commands.iter().any(|command| command.ends_with("maxseg size set 1440'")));
         assert_eq!(commands.last().expect("some"), "ip addr add 192.168.1.184/32 dev tunl0");
     }
 

@@ -18,6 +18,9 @@ pub(crate) enum RealServer {
         /// this network.
         #[arg(long, value_name = "IP")]
         gateway: Option<IpAddr>,
+        /// Also install a systemd unit that repeats this at every boot. `down` removes it.
+        #[arg(long)]
+        persist: bool,
     },
     /// Undo the changes that `up` made, and nothing else.
     Down {

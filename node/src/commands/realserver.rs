@@ -9,14 +9,18 @@ use leasehold_dataplane::real::{AppliedChange, Mode, VipSetup, required_changes}
 use leasehold_dataplane::realserver::{RealServers, default_routes};
 
 use super::need_root;
+use super::realserver_unit::Unit;
 use crate::args::{RealServer, RealServerMode, RealServerOptions};
+use crate::support::units::has_systemd;
 
 /// The state directory is under `/run`, because it records kernel state that a reboot resets.
 const STATE: &str = "/run/leasehold/realserver";
 
 pub(crate) fn realserver(command: &RealServer) -> anyhow::Result<()> {
     match command {
-        RealServer::Up { options, mode, gateway } => up(options, *mode, *gateway),
+        RealServer::Up { options, mode, gateway, persist } => {
+            up(options, *mode, *gateway, *persist)
+        }
         RealServer::Down { options, .. } => down(options),
     }
 }
@@ -25,6 +29,7 @@ fn up(
     options: &RealServerOptions,
     mode: RealServerMode,
     gateway: Option<IpAddr>,
+    persist: bool,
 ) -> anyhow::Result<()> {
     let mode = match mode {
         RealServerMode::Dr => Mode::Dr,
@@ -36,11 +41,29 @@ fn up(
     }
     let of = VipSetup { mode, gateway };
     check(&options.vip)?;
-    if options.print {
-        let mut changes = options.vip.iter().flat_map(|vip| required_changes(*vip, of));
-        return changes.try_for_each(|change| out::data(&change.to_string()));
+    if persist && mode == Mode::Nat && gateway.is_none() {
+        bail!("--persist needs --gateway with --mode nat, since nothing else is set");
     }
-    change_each(options, |servers, vip| Ok(servers.up(vip, of)?))?;
+    let program = persist.then(std::env::current_exe).transpose()?;
+    let state_dir = options.state_dir.as_deref().map(std::path::absolute).transpose()?;
+    let unit_text = |vip| Some(Unit::of(vip).text(of, program.as_ref()?, state_dir.as_deref()));
+    if options.print {
+        return options.vip.iter().try_for_each(|&vip| {
+            let changes = required_changes(vip, of).into_iter().map(|change| change.to_string());
+            let unit = unit_text(vip).map(|text| Unit::of(vip).install_commands(&text));
+            changes.chain(unit).try_for_each(|command| out::data(&command))
+        });
+    }
+    if persist && !has_systemd() {
+        bail!("--persist needs systemd; run the command without it, and again at every boot");
+    }
+    change_each(options, |servers, vip| {
+        let mut done = servers.up(vip, of)?;
+        if let Some(text) = unit_text(vip) {
+            done.extend(Unit::of(vip).install(&text)?);
+        }
+        Ok(done)
+    })?;
     if let (Mode::Nat, None, Some(vip)) = (mode, gateway, options.vip.first()) {
         let routes = default_routes(*vip)?;
         let routes = if routes.is_empty() { "none".to_owned() } else { routes };
@@ -58,12 +81,14 @@ fn down(options: &RealServerOptions) -> anyhow::Result<()> {
         let servers = RealServers::open(directory(options))?;
         let mut memory = servers.record().clone();
         memory.vips.retain(|vip, _| !options.vip.contains(vip));
-        for command in memory.superfluous().iter().flat_map(AppliedChange::undo_commands) {
+        let units = options.vip.iter().flat_map(|vip| Unit::of(*vip).remove_commands());
+        let changes = memory.superfluous();
+        for command in units.chain(changes.iter().flat_map(AppliedChange::undo_commands)) {
             out::data(&command)?;
         }
         return Ok(());
     }
-    change_each(options, |servers, vip| Ok(servers.down(vip)?))
+    change_each(options, |servers, vip| Ok([Unit::of(vip).remove()?, servers.down(vip)?].concat()))
 }
 
 fn directory(options: &RealServerOptions) -> &Path {
@@ -90,6 +115,7 @@ fn change_each(
     for vip in &options.vip {
         changes.extend(change(&mut servers, *vip)?);
     }
+    servers.warnings().iter().for_each(|warning| out::note(warning));
     if changes.is_empty() {
         return out::data("nothing to do");
     }

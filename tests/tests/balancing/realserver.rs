@@ -149,6 +149,35 @@ fn down_keeps_settings_that_another_vip_needs_or_another_program_changed() -> Re
 }
 
 #[test]
+fn persist_installs_a_unit_that_repeats_the_setup_until_down_removes_it() -> Result<()> {
+    let site = RealServerHost::new()?;
+    let up = format!("up --vip {VIP} --mode dr --persist");
+    let name = format!("leasehold-realserver-{VIP}.service");
+    let link = format!("/etc/systemd/system/multi-user.target.wants/{name}");
+    let installed = || site.host.run("cat", &[&link]).ok();
+    let why = site.run(&up).expect_err("the host has no systemd").to_string();
+    assert!(why.contains("--persist needs systemd"), "{why}");
+    site.host.run("mkdir", &["-p", "/run/systemd/system"])?;
+    let printed = site.run(&format!("{up} --print"))?;
+    assert_eq!(installed(), None);
+
+    site.run(&up)?;
+    let unit = installed().expect("the unit is enabled");
+    assert!(printed.contains(&unit), "{printed}");
+    assert_eq!(site.run(&up)?, "nothing to do\n");
+
+    // A reboot takes the address away, and runs the unit.
+    site.host.ip(&format!("addr del {VIP}/32 dev lo"))?;
+    let start = unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).expect("a command");
+    site.host.run("sh", &["-c", start])?;
+    accepts_packets_without_arp(&site)?;
+
+    site.run(&format!("down --vip {VIP}"))?;
+    assert_eq!(site.host.run("find", &["/etc/systemd/system", "-name", &name])?, "");
+    Ok(())
+}
+
+#[test]
 fn nat_restores_the_old_default_route() -> Result<()> {
     let site = RealServerHost::new()?;
     let before = site.dump()?;
