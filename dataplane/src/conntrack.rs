@@ -182,7 +182,7 @@ fn tcp_state(attribute: &ConntrackAttribute) -> Option<FlowState> {
     })
 }
 
-fn flow(entry: &[ConntrackAttribute]) -> Option<Flow> {
+pub(crate) fn flow(entry: &[ConntrackAttribute]) -> Option<Flow> {
     use ConntrackAttribute::{CtaTupleOrig, CtaTupleReply};
     let [CtaTupleOrig(original), CtaTupleReply(reply), ..] = entry else { return None };
     let (protocol, client, destination) = parse(original)?;

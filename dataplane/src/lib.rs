@@ -7,6 +7,7 @@
 pub mod address;
 pub mod announce;
 mod balancer;
+pub mod connection_tables;
 pub mod connections;
 mod conntrack;
 pub mod control_traffic;
@@ -53,7 +54,9 @@ pub use balancer::{Balancer, BalancerError, DesiredServices, Failures, PassResul
 pub use error::DataplaneError;
 pub use ipvs_sysctl::IpvsSysctl;
 pub use kernel::{Kernel, Report, strip};
-pub use leasehold_dataplane_core::{frame, health as checker, plan, realserver as real, service};
+pub use leasehold_dataplane_core::{
+    frame, handshakes, health as checker, open_connections, plan, realserver as real, service,
+};
 pub use leasehold_fence::{Capability, MissingCapabilities};
 pub use netlink::Handle;
 pub use refusal_table::RefusalTable;

@@ -6,7 +6,9 @@ pub mod firewall;
 #[cfg(test)]
 mod fixture;
 pub mod frame;
+pub mod handshakes;
 pub mod health;
+pub mod open_connections;
 pub mod pace;
 pub mod plan;
 pub mod realserver;

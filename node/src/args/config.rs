@@ -244,7 +244,17 @@ pub(crate) enum Rs {
         json: bool,
     },
     /// Stop sending new connections to a real server; existing connections continue.
-    Drain(Named),
+    Drain {
+        #[command(flatten)]
+        named: Named,
+        /// Return only when the server's TCP connections have ended.
+        #[arg(long)]
+        wait: bool,
+        /// With --wait: fail after this long. The server stays drained.
+        #[arg(long, default_value = "60s", value_name = "DURATION", requires = "wait")]
+        #[arg(value_parser = super::node::duration)]
+        timeout: std::time::Duration,
+    },
     /// Treat a real server as down, even if its checks pass.
     Disable(Named),
     /// Remove the override that `drain`, `disable` or `weight` set.

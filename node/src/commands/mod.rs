@@ -32,6 +32,7 @@ pub(crate) mod recover;
 pub(crate) mod rejoin;
 pub(crate) mod revisions;
 pub(crate) mod rs;
+mod rs_wait;
 pub(crate) mod run;
 pub(crate) mod setup;
 pub(crate) mod show;

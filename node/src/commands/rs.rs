@@ -1,12 +1,14 @@
 //! `leasehold rs`: dispatches the subcommands, and sets overrides of real servers.
 
 use anyhow::bail;
-use leasehold_proto::control::OverrideRealServerRequest;
+use leasehold_daemon::support::out;
 use leasehold_proto::control::override_real_server_request::Word;
+use leasehold_proto::control::{CountConnectionsRequest, OverrideRealServerRequest};
 use tonic::Code;
 
 use super::edit;
 use super::members;
+use super::rs_wait::wait_for_connections;
 use super::show;
 use crate::args::{OverrideOptions, Rs, edit_args};
 use crate::support::client::{Target, code_of};
@@ -18,7 +20,7 @@ pub(crate) fn rs(target: &Target, command: &Rs) -> anyhow::Result<()> {
         Rs::Set(args) => return edit::edit(target, args),
         Rs::Rm(args) => return edit::edit(target, args),
         Rs::List { name, json } => return show::real_servers(target, &name.join(" "), *json),
-        Rs::Drain(named) => (&named.words[..], Word::Drain, 0, named.options),
+        Rs::Drain { named, .. } => (&named.words[..], Word::Drain, 0, named.options),
         Rs::Disable(named) => (&named.words[..], Word::Disable, 0, named.options),
         Rs::Enable(named) => (&named.words[..], Word::Enable, 0, named.options),
         Rs::Weight { words, options } => {
@@ -34,7 +36,19 @@ pub(crate) fn rs(target: &Target, command: &Rs) -> anyhow::Result<()> {
         weight: weight.into(),
         author: String::new(),
     };
-    set_override(target, request, options)
+    let counted = CountConnectionsRequest {
+        virtual_server: request.virtual_server.clone(),
+        real_server: request.real_server.clone(),
+        only_here: false,
+    };
+    set_override(target, request, options)?;
+    if let Rs::Drain { wait: true, timeout, .. } = command {
+        wait_for_connections(target, &counted, *timeout)?;
+        if !options.output.json {
+            out::data("its connections have ended")?;
+        }
+    }
+    Ok(())
 }
 
 /// With `--keep-serving` or on a terminal, first uses the call that refuses an outage.
@@ -105,7 +119,9 @@ mod tests {
 
     #[test]
     fn a_name_of_several_words_needs_no_quotes() {
-        let Ok(Rs::Drain(Named { words, .. })) = parsed("drain fwmark 8 inet6 [fd00::9]:0") else {
+        let Ok(Rs::Drain { named: Named { words, .. }, .. }) =
+            parsed("drain fwmark 8 inet6 [fd00::9]:0")
+        else {
             panic!("it is `rs drain`")
         };
         let (server, real) = split_last_argument(&words);

@@ -2,6 +2,7 @@
 
 mod by_commands;
 mod checks;
+mod drain_wait;
 mod failing_servers;
 mod handover;
 mod host_libraries;
@@ -14,3 +15,4 @@ mod overrides;
 mod realserver;
 mod returning_director;
 mod server_notifications;
+mod without_vip;

@@ -5,6 +5,7 @@ mod addresses;
 mod arbiter;
 mod cluster;
 pub(crate) mod command;
+mod connection_table;
 mod disk;
 mod empty_host;
 mod forwarding;
@@ -21,6 +22,7 @@ use std::time::SystemTime;
 
 use leasehold_daemon::director::processes_named;
 use leasehold_daemon::support::paths::pin_dir;
+use leasehold_dataplane::connection_tables::ipvs_occupancy;
 use leasehold_model::{Config, Instance, Role};
 use leasehold_node_config::document;
 use leasehold_node_core::changes::timing_measurement::TimingMeasurement;
@@ -144,6 +146,7 @@ pub(crate) async fn examine(
     found.extend(lifetimes::examine(&config, !has_no_fence, is_running));
     found.extend(addresses::room(&config, &settings.name));
     found.extend(neighbours::probe_vips(settings, &config, &report.status));
+    found.extend(ipvs_occupancy().and_then(connection_table::examine));
     found.extend(connectivity(&report.status));
     found.extend(forwarding::examine(settings, &config, &report.status).await);
     found

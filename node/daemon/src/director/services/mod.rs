@@ -18,7 +18,7 @@ use std::time::Duration;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::handover;
 use leasehold_dataplane::service::Health;
-use leasehold_model::{Config, GroupId};
+use leasehold_model::{Config, GroupId, Problem};
 use leasehold_node_core::lease::member::{Desired, synced_groups};
 use leasehold_node_core::lease::report::Fact;
 use leasehold_node_lease::ReportSender;
@@ -195,14 +195,14 @@ impl Services {
         let failures = state.groups.iter().filter_map(why).collect();
         self.inputs.report.send(Fact::Services { failures, checked: self.probes.revision() });
 
-        let unanswered = self.inputs.servers.unanswered();
-        let held = state.groups.iter().filter_map(|(name, group)| {
-            Some((
-                name.clone(),
-                unanswered.get(group).filter(|_| open.contains_key(group))?.clone(),
-            ))
-        });
-        self.inputs.report.send(Fact::UnansweredServices(held.collect()));
+        let of_held = |problems: BTreeMap<GroupId, Problem>| {
+            let held = state.groups.iter().filter(|(_, group)| open.contains_key(group));
+            held.filter_map(|(name, group)| Some((name.clone(), problems.get(group)?.clone())))
+                .collect()
+        };
+        let Inputs { servers, report, .. } = &self.inputs;
+        report.send(Fact::UnansweredServices(of_held(servers.unanswered())));
+        report.send(Fact::ServersWithoutVip(of_held(servers.without_vip())));
     }
 }
 

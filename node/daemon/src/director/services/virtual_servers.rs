@@ -6,7 +6,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold_dataplane::connection_tables::stuck_handshakes;
 use leasehold_dataplane::fence::boot_now;
+use leasehold_dataplane::handshakes::HandshakeMonitor;
 use leasehold_dataplane::service::{self, Drains, Health, Key, ReplyMonitor, Service, Table};
 use leasehold_dataplane::tickle::ClientConnection;
 use leasehold_dataplane::{
@@ -56,6 +58,7 @@ pub(crate) struct VirtualServers {
     replies: ReplyMonitor,
     /// The services whose connections get no replies.
     unanswered: Vec<Key>,
+    handshakes: HandshakeMonitor,
     /// A configuration, and the groups that have virtual servers in it.
     balanced_groups: (Arc<Config>, BTreeSet<GroupId>),
 }
@@ -86,6 +89,7 @@ impl VirtualServers {
             forwarding: Forwarding::default(),
             replies: ReplyMonitor::default(),
             unanswered: Vec::new(),
+            handshakes: HandshakeMonitor::default(),
             balanced_groups: Default::default(),
         })
     }
@@ -205,6 +209,8 @@ impl VirtualServers {
         self.failures.handle_reconcile(state, &served, failures, boot_now());
         self.table.retain(|_, service| !tried.contains(&service.group));
         self.unanswered = self.replies.handle_loads(&self.table, &self.loads.borrow(), boot_now());
+        let loads = self.loads.borrow().clone();
+        self.handshakes.handle_loads(&self.table, &loads, stuck_handshakes, boot_now());
     }
 
     /// Programs the table into the kernel. Returns the failures by group.
@@ -424,6 +430,11 @@ impl VirtualServers {
             Some((service.group, self.forwarding.explain_silence(*key, service, self.is_ipvs())))
         });
         problems.collect()
+    }
+
+    /// The groups with a DR or TUN real server that lacks a VIP.
+    pub(crate) fn without_vip(&self) -> BTreeMap<GroupId, Problem> {
+        self.handshakes.problems()
     }
 
     /// Groups that can't be served in full, and why.

@@ -3,13 +3,17 @@
 use std::collections::BTreeSet;
 
 use futures::future::try_join_all;
+use leasehold_dataplane::connection_tables::{open_in_conntrack, open_in_ipvs};
+use leasehold_dataplane::ipvs;
+use leasehold_dataplane::open_connections::Destination;
 use leasehold_dataplane::service::Key;
-use leasehold_model::{NodeId, RealName, RealServer, VirtualServer};
+use leasehold_model::{Dataplane, NodeId, Protocol, RealName, RealServer, VirtualServer};
 use leasehold_node_config::servers;
 use leasehold_proto::control::{CountConnectionsRequest, CountConnectionsResponse};
 use leasehold_raft::state::State;
 use tonic::{Code, Status};
 
+use crate::api::errors::internal;
 use crate::api::grpc::control::ControlService;
 use crate::api::status::virtual_servers::load;
 
@@ -43,14 +47,34 @@ impl ControlService {
     }
 
     async fn count_here(&self, state: &State, server: &VirtualServer, real: &RealServer) -> Count {
-        let matches = state.config.service_matches(server);
-        let keys = Vec::from_iter(matches.into_iter().map(|found| Key::new(found, server)));
-        let load = load(&keys, server.destination(real.address), &self.view.loads.borrow());
+        let destination = Destination {
+            matches: state.config.service_matches(server),
+            port_set: server.port_set(),
+            real: server.destination(real.address),
+        };
+        let keys = Vec::from_iter(destination.matches.iter().map(|found| Key::new(*found, server)));
+        let loads = self.view.loads.borrow().clone();
+        let active = load(&keys, destination.real, &loads).map_or(0, |load| load.active);
+        let only_udp = |key: &Key| matches!(key, Key::Address { protocol: Protocol::Udp, .. });
+        // Reading the table is slow, and only needed to find half-closed connections.
+        let open = if active > 0 || keys.iter().all(only_udp) {
+            active.into()
+        } else {
+            let dataplane = state.config.global.dataplane;
+            let read = move || match dataplane {
+                Dataplane::Auto | Dataplane::Ipvs if ipvs::is_available() => {
+                    open_in_ipvs(&destination)
+                }
+                Dataplane::Auto | Dataplane::Ipvs | Dataplane::Nftables => {
+                    open_in_conntrack(&destination)
+                }
+            };
+            tokio::task::spawn_blocking(read).await.map_err(internal)?.map_err(|error| {
+                Status::unavailable(format!("the connection table can't be read: {error}"))
+            })?
+        };
         let overridden = state.overrides.get(&RealName::new(server, real.address));
-        Ok(CountConnectionsResponse {
-            open: load.map_or(0, |load| load.active.into()),
-            is_in_service: !real.is_out_of_service(overridden),
-        })
+        Ok(CountConnectionsResponse { open, is_in_service: !real.is_out_of_service(overridden) })
     }
 
     async fn count_on(
