@@ -67,11 +67,11 @@ impl Conntrack {
         };
         let before = self.table.send_replace(table);
         let table = self.table.borrow();
-        let has_lost_server = table.iter().any(|(key, service)| {
+        let has_changed_quiescent = table.iter().any(|(key, service)| {
             !service.quiescent.is_empty()
                 && before.get(key).is_none_or(|was| was.quiescent != service.quiescent)
         });
-        if has_lost_server || has_udp(&before) || has_udp(&table) {
+        if has_changed_quiescent || has_udp(&before) || has_udp(&table) {
             // If the channel is full, a search is due anyway.
             let _ = self.search_now.try_send(());
         }

@@ -13,14 +13,14 @@ use leasehold_ipvs::{
     Refusal, Request, Service, ServiceId, ServiceStatus, Stats, SyncDaemon, SyncState, Timeouts,
 };
 use leasehold_model::{
-    BootNanos, Family, Forward, LvsTimeouts, Protocol, SchedulerFlags, Tunnel, TunnelChecksum,
-    TunnelKind,
+    BootNanos, Family, Forward, GroupId, LvsTimeouts, Protocol, SchedulerFlags, Tunnel,
+    TunnelChecksum, TunnelKind,
 };
 
 use crate::balancer::{DesiredServices, Failures, PassResult};
 use crate::ipvs_listing::Listing;
 use crate::run::{LIMIT, run};
-use crate::{ServiceRecord, expiry};
+use crate::{ServiceRecord, expiry, handover};
 
 /// The IPVS backend of this network namespace.
 #[derive(Debug)]
@@ -59,25 +59,43 @@ impl Ipvs {
     }
 
     /// Sets the sysctls that move clients off the real servers of `table`. Call it before each pass.
-    /// `record` must list our services. Returns a warning for each sysctl that could not be set.
+    ///
+    /// `expire_nodest_conn` is needed for the services of the groups in `expiring`. `record` must list
+    /// our services. Returns a warning for each sysctl that is needed but off.
     ///
     /// # Errors
     /// If the kernel cannot be reached.
     pub fn set_expiry(
         &mut self,
         table: &Table,
-        nodest_conn: bool,
+        expiring: &BTreeSet<GroupId>,
         record: &mut ServiceRecord,
     ) -> Result<Vec<String>, Error> {
         let mut others = self.client.services()?;
-        others.retain(|status| !record.keys().contains(&key(status.service.id)));
-        let affected = Expiry {
+        others.retain(|status| {
+            let key = key(status.service.id);
+            !record.keys().contains(&key) && !handover::is_filler(key)
+        });
+        let affects_others = Expiry {
             nodest_conn: !others.is_empty(),
             quiescent_template: others.iter().any(|status| status.service.persistence.is_some()),
         };
-        let is_persistent = table.values().any(|service| service.settings.persistence.is_some());
-        let needed = Expiry { nodest_conn, quiescent_template: is_persistent };
-        Ok(expiry::reconcile(needed, affected, record))
+        let served = || table.iter().filter(|(_, service)| expiring.contains(&service.group));
+        let obstacle = served().find(|(key, service)| self.removals.forbids_expiry(**key, service));
+        let needed = Expiry {
+            nodest_conn: served().next().is_some() && obstacle.is_none(),
+            quiescent_template: table
+                .values()
+                .any(|service| service.settings.persistence.is_some()),
+        };
+        let mut warnings = expiry::reconcile(needed, affects_others, record);
+        warnings.extend(obstacle.map(|(key, _)| {
+            format!(
+                "expire_nodest_conn is not switched on while a real server of {key} is down, because \
+                 its connections would end; meanwhile the clients of a dead real server are not told"
+            )
+        }));
+        Ok(warnings)
     }
 
     pub(crate) async fn listing_finished(&self) {
@@ -97,11 +115,11 @@ impl Ipvs {
         let is_other = |key: &Key| !desired.table.contains_key(key) && !desired.owned.contains(key);
         let has_others = there.iter().any(|status| is_other(&key(status.service.id)));
         let before = self.read_of(there, |key| desired.table.contains_key(key))?;
-        self.removals.expiry = expiry::read();
-        self.removals.handle_table(desired.table);
+        self.removals.sysctls = expiry::read();
         let ended = self.listing.take_result().map_or_else(Vec::new, |listed| {
             self.removals.handle_flows(desired.table, &listed.servers, &listed.flows)
         });
+        let to_list = self.removals.update(desired.table, &before);
         let ops = diff(desired.table, &before, &self.removals, drains, now, desired.drain_for);
         let mut failures = self.execute(&ops)?;
         if !failures.is_empty() {
@@ -122,7 +140,7 @@ impl Ipvs {
             service.servers.iter().map(|server| ((*key, server.address), server.load))
         });
         let loads = Loads { by_server: by_server.collect(), has_traffic: true, ..Loads::default() };
-        self.listing.start(self.removals.undecided(desired.table, &loads).collect());
+        self.listing.start(to_list);
         Ok(PassResult { failures, sync_error: unsynced, loads, ended, has_others })
     }
 

@@ -31,6 +31,11 @@ const BATCHES: u8 = 2;
 /// An idle kernel sends a full batch after 20 ms, and its timers tick at least every 10 ms.
 const SENT_WITHIN: Duration = Duration::from_millis(30);
 
+/// Whether this is the service that fills a batch.
+pub(crate) fn is_filler(key: Key) -> bool {
+    matches!(key, Key::Address { address: FILLER, .. })
+}
+
 /// Returns once the batch is sent. `services` are all that the kernel has.
 pub(super) fn last_batch(
     client: &mut Client,
@@ -50,7 +55,7 @@ pub(super) fn last_batch(
     // Any scheduler will do, and one in use has its module loaded.
     let scheduler = services.values().next().map_or("rr", |service| &service.settings.scheduler);
     // A crash may have left such a service behind.
-    let left = services.keys().filter(|key| matches!(key, Key::Address { address: FILLER, .. }));
+    let left = services.keys().filter(|key| is_filler(**key));
     let mut requests: Vec<_> = left.map(|key| Request::DeleteService(ipvs::id(*key))).collect();
     requests.extend([
         Request::AddService(Service::new(id, scheduler)),

@@ -295,7 +295,9 @@ fn a_client_with_persistence_leaves_a_real_server_of_weight_0() -> Result<()> {
         let path = folder.path().join("services");
         let mut record = ServiceRecord::open(&path).map_err(any)?;
         let mut ipvs = Ipvs::open().map_err(any)?;
-        assert!(ipvs.set_expiry(&pass.table, false, &mut record).map_err(any)?.is_empty());
+        assert!(
+            ipvs.set_expiry(&pass.table, &BTreeSet::new(), &mut record).map_err(any)?.is_empty()
+        );
         pass.put(&mut balancer)?;
 
         let first = chosen_server()?;

@@ -1,5 +1,6 @@
 //! What the clients of a NAT service see when a real server stops, is disabled or dies.
 
+use std::collections::BTreeSet;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -51,6 +52,11 @@ impl Client {
 
     /// A client of each real server, in their order.
     fn of_each_server(site: &NatSite) -> [Self; 3] {
+        let in_turn = until("all servers to get clients", LATER, || {
+            let answers = ask_often(&site.cluster.client, NatSite::VIP, 3).ok()?;
+            (BTreeSet::from_iter(answers).len() == 3).then_some(())
+        });
+        in_turn.expect("a round robin");
         let mut all = [(); 3].map(|()| Self::connect(site).expect("a connection"));
         all.sort_by_key(|client| client.server.clone());
         assert_eq!(all.each_ref().map(|client| &client.server), ["rs1", "rs2", "rs3"]);
@@ -82,7 +88,8 @@ fn only_the_last_server_refuses_a_client() -> Result<()> {
     let mut site = start("")?;
     let config = NatSite::config("rr", [1, 1, 1], "");
     let instance = config.split("[[virtual_server]]").next().unwrap_or_default();
-    site.cluster.apply("toml", &format!("{instance}{}", examples("balancing.md", "toml")[0]))?;
+    let example = examples("balancing.md", "toml")[0].replace("/health", "/");
+    site.cluster.apply("toml", &format!("{instance}{example}"))?;
     let has_rule = |site: &NatSite| {
         director(site).run("nft", &["list", "table", "inet", "leasehold-refusals"]).is_ok()
     };

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use leasehold_model::{
-    Config, EndConnections, Family, Forward, GroupId, Override, Overrides, RealName, RealServer,
-    Scheduler, SorryServer, VirtualServer,
+    Config, EndConnections, Family, Forward, GroupId, Override, Overrides, Protocol, RealName,
+    RealServer, Scheduler, SorryServer, VirtualServer,
 };
 
 use crate::health::{Health, RealServerState};
 
 use super::refusals::hidden_at;
-use super::{Ending, Key, Quiescent, Server, Service, Settings, Stickiness, Transport};
+use super::{Ending, Key, Quiescent, Server, Service, Settings, Stickiness};
 
 pub type Table = BTreeMap<Key, Service>;
 
@@ -42,7 +42,7 @@ pub fn desired(
                 port_set: server.port_set(),
                 settings: settings(server, key.family()),
                 servers: pool.servers.clone(),
-                quiescent: pool.quiescent(server, Transport::of(key, server.port_set().as_ref())),
+                quiescent: pool.quiescent(server, key.protocols(server.port_set().as_ref())),
                 hides_refusals_at: hidden_at(server, service_match, &pool.servers),
             };
             table.entry(key).or_insert(service);
@@ -97,7 +97,7 @@ struct Pool {
 
 impl Pool {
     /// Every real server is listed. Those that get no new connections have weight 0, so they keep
-    /// their connections and their place in a hash. While the quorum is lost, the sorry server
+    /// their connections and their place in the order. While the quorum is lost, the sorry server
     /// replaces all of them.
     fn of(server: &VirtualServer, health: &Health, overrides: &Overrides) -> Self {
         let mut pool = Self::default();
@@ -161,12 +161,12 @@ impl Pool {
     fn quiescent(
         &self,
         server: &VirtualServer,
-        transport: Transport,
+        protocols: &[Protocol],
     ) -> BTreeMap<SocketAddr, Quiescent> {
         let entry = |unused: &Unused| Quiescent {
             usual_weight: unused.usual_weight.into(),
             is_removable: unused.reason != Reason::Drained && !unused.is_inhibited,
-            ending: ending(server.end_connections, unused.reason, transport),
+            ending: ending(server.end_connections, unused.reason, protocols),
         };
         self.unused.iter().map(|unused| (unused.address, entry(unused))).collect()
     }
@@ -181,14 +181,14 @@ fn usual_weight(server: &VirtualServer, real: &RealServer, overrides: &Overrides
 
 /// A UDP flow has no end that could be awaited, so it leaves a server that is out of service. Beside
 /// TCP it may belong to a session, such as a call, which a drain lets finish.
-fn ending(setting: EndConnections, reason: Reason, transport: Transport) -> Ending {
+fn ending(setting: EndConnections, reason: Reason, protocols: &[Protocol]) -> Ending {
     match (setting, reason) {
         (EndConnections::Never, _) | (_, Reason::Unproven) => Ending::Nothing,
         (_, Reason::Dead) | (EndConnections::WhenDown, Reason::Down) => Ending::Everything,
-        (_, Reason::Drained) if transport == Transport::Mixed => Ending::Nothing,
-        (_, Reason::Drained | Reason::Replaced | Reason::Down) => match transport {
-            Transport::OnlyUdp | Transport::Mixed => Ending::UdpFlows,
-            Transport::NoUdp => Ending::Nothing,
-        },
+        (_, Reason::Drained) if protocols == [Protocol::Udp] => Ending::UdpFlows,
+        (_, Reason::Replaced | Reason::Down) if protocols.contains(&Protocol::Udp) => {
+            Ending::UdpFlows
+        }
+        (_, Reason::Drained | Reason::Replaced | Reason::Down) => Ending::Nothing,
     }
 }

@@ -63,14 +63,20 @@ impl Flow {
         let matches = |wanted: SocketAddr, is: SocketAddr| {
             wanted.ip() == is.ip() && [0, is.port()].contains(&wanted.port())
         };
-        let is_of_service = match (key, &service.port_set) {
-            (Key::Address { protocol, address, port }, _) => {
-                protocol == self.protocol && matches((address, port).into(), self.destination)
+        match (key, &service.port_set) {
+            (Key::Address { protocol, address: vip, port }, _) => {
+                protocol == self.protocol
+                    && matches((vip, port).into(), self.destination)
+                    && matches(address, self.translated)
             }
-            (Key::Fwmark { .. }, Some(ports)) => ports.contains(self.protocol, self.destination),
-            (Key::Fwmark { .. }, None) => true,
-        };
-        is_of_service && matches(address, self.translated)
+            (Key::Fwmark { .. }, ports) => {
+                // With persistence, such a flow keeps its port, whichever port the real server has.
+                address.ip() == self.translated.ip()
+                    && ports
+                        .as_ref()
+                        .is_none_or(|set| set.contains(self.protocol, self.destination))
+            }
+        }
     }
 
     /// The flow as a TCP connection whose client may be waiting for the real server.

@@ -7,12 +7,6 @@
 //! Each covers every service of the network namespace. So Leasehold changes it only if no other
 //! program's service is affected.
 
-use std::collections::BTreeSet;
-
-use leasehold_model::GroupId;
-
-use super::{Ending, Quiescent, Service, Table};
-
 /// What to do about a sysctl.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SysctlChange {
@@ -44,18 +38,4 @@ pub fn sysctl_change(
         (true, true) => SysctlChange::Shared,
         (true, false) => SysctlChange::SwitchOn,
     }
-}
-
-/// Whether `expire_nodest_conn` should be on, given the groups whose leases are `open`.
-///
-/// `dh` has no fallback, so its failed servers are removed. The sysctl would end their connections,
-/// which must outlive a false alarm.
-#[must_use]
-pub fn needs_expire_nodest_conn(table: &Table, open: &BTreeSet<GroupId>) -> bool {
-    let served = || table.values().filter(|service| open.contains(&service.group));
-    let is_kept = |server: &Quiescent| server.is_removable && server.ending == Ending::Nothing;
-    let would_break = |service: &Service| {
-        service.settings.scheduler == "dh" && service.quiescent.values().any(is_kept)
-    };
-    served().next().is_some() && !served().any(would_break)
 }

@@ -32,7 +32,7 @@ pub use desired::{Table, desired};
 pub use diff::{Op, Put, amend, diff};
 pub use drain::{Drains, Load, Loads, Traffic};
 pub use flow::{Flow, FlowState};
-pub use host_sysctl::{SysctlChange, needs_expire_nodest_conn, sysctl_change};
+pub use host_sysctl::{SysctlChange, sysctl_change};
 pub use nft::{Unservable, refused, ruleset, ruleset_change, split_counters, unservable};
 pub use packet_rules::PacketRules;
 pub use refusals::refusal_chains;
@@ -99,7 +99,8 @@ pub struct Service {
 pub struct Quiescent {
     /// Its weight when it serves. A hash keeps that share for it, so that no other client moves.
     pub usual_weight: u32,
-    /// It may be removed from IPVS where weight 0 does not keep new clients away.
+    /// It is neither drained nor inhibited. IPVS removes such a server where weight 0 would not keep
+    /// new clients away, or where a sysctl that is needed to end its connections is off.
     pub is_removable: bool,
     pub ending: Ending,
 }
@@ -111,30 +112,6 @@ pub enum Ending {
     UdpFlows,
     /// The clients of its TCP connections are told.
     Everything,
-}
-
-/// Whether a service carries UDP.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Transport {
-    NoUdp,
-    OnlyUdp,
-    /// An operator's firewall mark may stand for any protocol.
-    Mixed,
-}
-
-impl Transport {
-    fn of(key: Key, port_set: Option<&PortSet>) -> Self {
-        let protocols = match (&key, port_set) {
-            (Key::Address { protocol, .. }, _) => std::slice::from_ref(protocol),
-            (Key::Fwmark { .. }, Some(ports)) => &ports.protocols,
-            (Key::Fwmark { .. }, None) => &Protocol::ALL,
-        };
-        match protocols {
-            [Protocol::Udp] => Self::OnlyUdp,
-            _ if protocols.contains(&Protocol::Udp) => Self::Mixed,
-            _ => Self::NoUdp,
-        }
-    }
 }
 
 impl Service {
@@ -173,6 +150,15 @@ impl Key {
                 None => Self::Address { protocol: server.protocol, address, port },
             },
             ServiceMatch::Fwmark { mark, family } => Self::Fwmark { mark, family },
+        }
+    }
+
+    /// The protocols of the service with this key. An operator's firewall mark may stand for any.
+    fn protocols<'a>(&'a self, port_set: Option<&'a PortSet>) -> &'a [Protocol] {
+        match (self, port_set) {
+            (Self::Address { protocol, .. }, _) => std::slice::from_ref(protocol),
+            (Self::Fwmark { .. }, Some(ports)) => &ports.protocols,
+            (Self::Fwmark { .. }, None) => &Protocol::ALL,
         }
     }
 

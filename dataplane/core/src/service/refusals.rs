@@ -9,6 +9,9 @@ use leasehold_model::{Family, Forward, Protocol, ServiceMatch, VirtualServer};
 use super::Server;
 use super::nft::{header, set};
 
+/// A client repeats its SYN after 1 s and after 3 s. By then the check must have failed.
+const OUT_WITHIN_MS: u32 = 2500;
+
 /// The address whose refusals may be hidden. That is so only if a refusal is sure to take its server
 /// out soon, and if another server is there for the repeated SYN. Otherwise a client would wait in
 /// vain for an answer that it could have had at once.
@@ -17,7 +20,9 @@ pub(super) fn hidden_at(
     at: ServiceMatch,
     servers: &[Server],
 ) -> Option<SocketAddr> {
-    let check = server.check.as_ref()?;
+    let check = server.check.as_ref();
+    let check =
+        check.filter(|check| check.interval_ms.saturating_mul(check.fall) <= OUT_WITHIN_MS)?;
     let ServiceMatch::Address { address, port: port @ 1.. } = at else { return None };
     let has_tcp =
         server.protocol == Protocol::Tcp || server.extra_protocols.contains(&Protocol::Tcp);

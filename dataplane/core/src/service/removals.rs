@@ -1,7 +1,7 @@
 //! Decides which quiescent servers are removed from IPVS.
 //!
-//! Weight 0 is the rule, because it breaks no connection and keeps a server's place in a hash. But
-//! IPVS ends connections and moves UDP flows only when their server is removed, and then all of them.
+//! Weight 0 is the rule, because it breaks no connection and keeps the order of the servers. But IPVS
+//! ends connections and moves UDP flows only when their server is removed, and then all of them.
 //! A removal may also erase the entries that name the clients, so they are listed first.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,13 +9,13 @@ use std::net::{IpAddr, SocketAddr};
 
 use leasehold_model::Protocol;
 
-use super::{Ending, Flow, FlowState, Key, Loads, Quiescent, Service, Table, Transport};
+use super::{Ending, Existing, Flow, FlowState, Key, Load, Quiescent, Service, Table};
 use crate::tickle::ClientConnection;
 
 /// A real server of one service.
 type ServerId = (Key, SocketAddr);
 
-/// Which of IPVS's [sysctls](super::sysctl_change) are on.
+/// A flag for each of the two [sysctls](super::sysctl_change) that move clients off a real server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Expiry {
     pub nodest_conn: bool,
@@ -24,9 +24,10 @@ pub struct Expiry {
 
 #[derive(Clone, Debug, Default)]
 pub struct Removals {
-    pub expiry: Expiry,
-    /// The servers whose connections were listed, and whether that called for their removal.
-    is_removed: BTreeMap<ServerId, bool>,
+    /// Which sysctls are on.
+    pub sysctls: Expiry,
+    /// The servers whose connections were looked at, and whether those call for a removal.
+    decided: BTreeMap<ServerId, bool>,
 }
 
 impl Removals {
@@ -34,20 +35,44 @@ impl Removals {
     #[must_use]
     pub fn includes(&self, key: Key, service: &Service, address: SocketAddr) -> bool {
         let Some(server) = service.quiescent.get(&address) else { return false };
-        let attracts_clients = service.settings.scheduler == "dh"
-            || (service.settings.persistence.is_some() && !self.expiry.quiescent_template);
+        let is_decided = self.decided.get(&(key, address)) == Some(&true);
         let ends_connections = match server.ending {
             Ending::Nothing => false,
-            _ if has_tcp(key, service) => self.is_removed.get(&(key, address)) == Some(&true),
-            // Without the sysctl, a removal silences the flows until their entries expire.
-            Ending::UdpFlows | Ending::Everything => self.expiry.nodest_conn || server.is_removable,
+            Ending::UdpFlows if has_tcp(key, service) => is_decided,
+            // A removal then only silences the connections, until their entries expire.
+            _ if !self.sysctls.nodest_conn => server.is_removable,
+            _ if has_tcp(key, service) || depends_on_order(service) => is_decided,
+            Ending::UdpFlows | Ending::Everything => true,
         };
-        ends_connections || (attracts_clients && server.is_removable)
+        ends_connections || self.would_attract_clients(service, server)
     }
 
-    /// Forgets the decisions about servers that have returned or left.
-    pub fn handle_table(&mut self, table: &Table) {
-        self.is_removed.retain(|(key, address), is_removed| {
+    /// `dh` has no fallback, and a persistent client returns to its server unless the sysctl is on.
+    fn would_attract_clients(&self, service: &Service, server: &Quiescent) -> bool {
+        let keeps_clients =
+            service.settings.persistence.is_some() && !self.sysctls.quiescent_template;
+        server.is_removable && (service.settings.scheduler == "dh" || keeps_clients)
+    }
+
+    /// Whether a server of this service is removed although its TCP connections must live. They
+    /// outlast that only while `expire_nodest_conn` is off.
+    #[must_use]
+    pub fn forbids_expiry(&self, key: Key, service: &Service) -> bool {
+        service.quiescent.values().any(|server| {
+            server.ending != Ending::Everything
+                && self.would_attract_clients(service, server)
+                && has_tcp(key, service)
+        })
+    }
+
+    /// Follows the desired `table` and the `actual` loads. Returns the servers whose connections must
+    /// be listed before they can be removed, with what must end.
+    pub fn update(
+        &mut self,
+        table: &Table,
+        actual: &BTreeMap<Key, Existing>,
+    ) -> BTreeMap<ServerId, Ending> {
+        self.decided.retain(|(key, address), is_removed| {
             let server = table.get(key).and_then(|service| service.quiescent.get(address));
             server.is_some_and(|server| match server.ending {
                 Ending::Nothing => false,
@@ -55,70 +80,69 @@ impl Removals {
                 Ending::Everything => true,
             })
         });
-    }
-
-    /// The servers whose connections must be listed before they can be removed, with what must end.
-    pub fn undecided<'a>(
-        &'a self,
-        table: &'a Table,
-        loads: &'a Loads,
-    ) -> impl Iterator<Item = (ServerId, Ending)> {
-        let services = table.iter().filter(|(key, service)| has_tcp(**key, service));
-        let servers = services.flat_map(|(key, service)| {
-            service.quiescent.iter().map(|(address, server)| ((*key, *address), server))
-        });
-        servers.filter_map(|(id, &Quiescent { ending, .. })| {
-            let load = loads.by_server.get(&id).copied().unwrap_or_default();
-            let is_due = match ending {
-                Ending::Nothing => false,
+        let mut to_list = BTreeMap::new();
+        for (key, service) in table.iter().filter(|(_, service)| !service.quiescent.is_empty()) {
+            let existing = actual.get(key).into_iter().flat_map(|existing| &existing.servers);
+            let loads: BTreeMap<_, _> =
+                existing.map(|server| (server.address, server.load)).collect();
+            for (address, server) in &service.quiescent {
+                let id = (*key, *address);
                 // IPVS counts UDP flows and half-closed connections as inactive.
-                Ending::UdpFlows => load.active == 0 && load.inactive > 0,
-                Ending::Everything => true,
-            };
-            (is_due && !self.is_removed.contains_key(&id)).then_some((id, ending))
-        })
+                let Load { active, inactive, .. } = loads.get(address).copied().unwrap_or_default();
+                let needs_list = match server.ending {
+                    Ending::Nothing => false,
+                    _ if self.decided.contains_key(&id) => false,
+                    _ if !has_tcp(*key, service) => {
+                        self.decided.extend((active > 0 || inactive > 0).then_some((id, true)));
+                        false
+                    }
+                    Ending::UdpFlows => active == 0 && inactive > 0,
+                    Ending::Everything => self.sysctls.nodest_conn,
+                };
+                to_list.extend(needs_list.then_some((id, server.ending)));
+            }
+        }
+        to_list
     }
 
-    /// Decides about the servers that were `asked` for, given the `flows` of their hosts. Returns the
-    /// connections that end, so that their clients can be told.
+    /// Decides about the `listed` servers, given the `flows` of their hosts. Returns the connections
+    /// that end, so that their clients can be told. The established connections come first.
     pub fn handle_flows(
         &mut self,
         table: &Table,
-        asked: &BTreeSet<ServerId>,
+        listed: &BTreeSet<ServerId>,
         flows: &BTreeMap<IpAddr, Vec<Flow>>,
     ) -> Vec<ClientConnection> {
-        let mut ended = Vec::new();
-        for &(key, address) in asked {
+        let mut ended: Vec<&Flow> = Vec::new();
+        for &(key, address) in listed {
             let Some(service) = table.get(&key) else { continue };
             let Some(server) = service.quiescent.get(&address) else { continue };
             let of_host = flows.get(&address.ip()).into_iter().flatten();
             let own = Vec::from_iter(of_host.filter(|flow| flow.is_of(key, service, address)));
-            let clients = Vec::from_iter(own.iter().filter_map(|flow| flow.waiting_client()));
+            let has_client = own.iter().any(|flow| flow.waiting_client().is_some());
+            let has_udp = own.iter().any(|flow| flow.protocol == Protocol::Udp);
             let is_removed = match server.ending {
-                Ending::Nothing => continue,
-                Ending::UdpFlows => {
-                    if !clients.is_empty() || own.iter().all(|flow| flow.protocol != Protocol::Udp)
-                    {
-                        continue;
-                    }
-                    true
-                }
-                // `sh` depends on the order of the servers, which a removal changes for good.
-                Ending::Everything if service.settings.scheduler == "sh" => {
+                Ending::UdpFlows if has_udp && !has_client => true,
+                Ending::Nothing | Ending::UdpFlows => continue,
+                Ending::Everything if depends_on_order(service) => {
                     own.iter().any(|flow| flow.state == FlowState::Established)
                 }
                 Ending::Everything => true,
             };
-            self.is_removed.insert((key, address), is_removed);
-            ended.extend(clients.into_iter().filter(|_| is_removed));
+            self.decided.insert((key, address), is_removed);
+            ended.extend(own.into_iter().filter(|_| is_removed));
         }
-        ended
+        // With DR, a closed connection looks half-closed for minutes, and the tickles are limited.
+        ended.sort_by_key(|flow| flow.state != FlowState::Established);
+        ended.into_iter().filter_map(Flow::waiting_client).collect()
     }
 }
 
+/// `sh` maps clients by the order of the servers, which a removal changes for good.
+fn depends_on_order(service: &Service) -> bool {
+    service.settings.scheduler == "sh"
+}
+
 fn has_tcp(key: Key, service: &Service) -> bool {
-    match key {
-        Key::Address { protocol, .. } => protocol == Protocol::Tcp,
-        Key::Fwmark { .. } => Transport::of(key, service.port_set.as_ref()) != Transport::OnlyUdp,
-    }
+    key.protocols(service.port_set.as_ref()).contains(&Protocol::Tcp)
 }

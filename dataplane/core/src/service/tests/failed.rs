@@ -1,13 +1,11 @@
 //! What becomes of a failed real server and of its connections, in IPVS and in nftables.
 
-use std::collections::BTreeSet;
-
 use leasehold_model::{
     CheckKind, EndConnections, Override, Persistence, PoolCheck, RealName, SorryServer,
 };
 
 use super::*;
-use crate::service::{Ending, Expiry, Flow, FlowState, Loads, Verdict, amend, ruleset};
+use crate::service::{Ending, Expiry, Flow, FlowState, Verdict, amend, ruleset};
 
 const FIRST: &str = "10.1.0.1:80";
 const SYSCTLS_ON: Expiry = Expiry { nodest_conn: true, quiescent_template: true };
@@ -72,7 +70,7 @@ struct Director {
 impl Director {
     fn new(expiry: Expiry, flows: &[Flow]) -> Self {
         let mut removals = Removals::default();
-        removals.expiry = expiry;
+        removals.sysctls = expiry;
         Self { kernel: Kernel::default(), removals, flows: flows.to_vec(), told: 0 }
     }
 
@@ -80,22 +78,20 @@ impl Director {
     fn suffer(&mut self, server: &VirtualServer, fault: Fault) -> Option<u32> {
         self.pass(&failing(server.clone(), Fault::None));
         let table = failing(server.clone(), fault);
-        self.pass(&table);
         let (key, service) = table.first_key_value().unwrap();
-        let load = Load { inactive: 1, ..Load::default() };
-        let by_server = [((*key, service.servers[0].address), load)].into();
-        let loads = Loads { by_server, ..Loads::default() };
-        let asked: BTreeSet<_> =
-            self.removals.undecided(&table, &loads).map(|(id, _)| id).collect();
+        let inactive = self.flows.len().try_into().unwrap();
+        self.kernel.load(&key.to_string(), &service.servers[0].address.to_string(), 0, inactive);
+        let listed = self.removals.update(&table, &self.kernel.services).into_keys().collect();
+        self.pass(&table);
         let flows = [(at(FIRST).ip(), self.flows.clone())].into();
-        self.told = self.removals.handle_flows(&table, &asked, &flows).len();
+        self.told = self.removals.handle_flows(&table, &listed, &flows).len();
         self.pass(&table);
         let mut servers = self.kernel.services[key].servers.iter();
         servers.find(|server| server.address.ip() == at(FIRST).ip()).map(|server| server.weight)
     }
 
     fn pass(&mut self, table: &Table) -> Vec<Op> {
-        self.removals.handle_table(table);
+        self.removals.update(table, &self.kernel.services);
         let drains = &mut Drains::default();
         let ops = diff(table, &self.kernel.services, &self.removals, drains, seconds(1), DRAIN);
         self.kernel.carry_out(&ops);
@@ -189,11 +185,37 @@ fn a_server_is_removed_where_weight_0_would_attract_clients() {
 }
 
 #[test]
-fn sh_gives_up_its_order_only_to_tell_a_client() {
+fn a_removal_for_a_false_alarm_forbids_expiry() {
+    let forbids = |server: VirtualServer, fault, quiescent_template| {
+        let removals = Director::new(Expiry { quiescent_template, ..SYSCTLS_ON }, &[]).removals;
+        failing(server, fault).iter().any(|(key, service)| removals.forbids_expiry(*key, service))
+    };
+    let dh = |server| VirtualServer { lb_algo: Scheduler::Dh, ..server };
+    assert!(forbids(dh(pool()), Fault::Down, true) && forbids(dh(mixed()), Fault::Down, true));
+    assert!(!forbids(dh(pool()), Fault::Dead, true) && !forbids(dh(udp()), Fault::Down, true));
+    let persistence = Some(Persistence { timeout_s: 60, granularity: None, engine: None });
+    let sticky = VirtualServer { persistence, ..pool() };
+    assert!(forbids(sticky.clone(), Fault::Down, false) && !forbids(sticky, Fault::Down, true));
+}
+
+#[test]
+fn without_the_sysctl_nobody_is_told() {
+    let mut director =
+        Director::new(Expiry::default(), &[flow(Protocol::Tcp, FlowState::Established)]);
+    assert_eq!((director.suffer(&pool(), Fault::Dead), director.told), (None, 0));
+    let inhibited = VirtualServer { inhibit_on_failure: true, ..pool() };
+    assert_eq!((director.suffer(&inhibited, Fault::Dead), director.told), (Some(0), 0));
+}
+
+#[test]
+fn sh_gives_up_its_order_only_for_a_client() {
     let sh = VirtualServer { lb_algo: Scheduler::Sh, ..pool() };
     let with = |state| in_ipvs(&sh, Fault::Dead, &[flow(Protocol::Tcp, state)]);
     assert_eq!(with(FlowState::Opening), (Some(0), 0));
     assert_eq!(with(FlowState::Established), (None, 1));
+    let sh = VirtualServer { lb_algo: Scheduler::Sh, ..udp() };
+    assert_eq!(in_ipvs(&sh, Fault::Down, &[]).0, Some(0));
+    assert_eq!(in_ipvs(&sh, Fault::Down, &[flow(Protocol::Udp, FlowState::Established)]).0, None);
 }
 
 #[test]

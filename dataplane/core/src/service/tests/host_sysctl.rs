@@ -1,8 +1,6 @@
 //! When the sysctls that cover the whole host are switched on, restored or left alone.
 
-use super::failed::{Fault, failing, pool};
-use super::*;
-use crate::service::{SysctlChange, needs_expire_nodest_conn, sysctl_change};
+use crate::service::{SysctlChange, sysctl_change};
 
 #[test]
 fn a_sysctl_is_changed_for_services_of_ours_alone() {
@@ -29,18 +27,4 @@ fn a_sysctl_is_changed_for_services_of_ours_alone() {
         let case = (is_needed, affects_others, is_on, is_ours);
         assert_eq!(sysctl_change(is_needed, affects_others, is_on, is_ours), wanted, "{case:?}");
     }
-}
-
-#[test]
-fn connections_expire_only_on_a_holder_and_not_in_a_false_alarm_of_dh() {
-    let is_needed = |lb_algo, fault, held: &[u32]| {
-        let table = failing(VirtualServer { lb_algo, ..pool() }, fault);
-        needs_expire_nodest_conn(&table, &open(held))
-    };
-    assert!(is_needed(Scheduler::Rr, Fault::Down, &[1]));
-    assert!(!is_needed(Scheduler::Rr, Fault::Down, &[]), "a synchronised standby");
-    assert!(!is_needed(Scheduler::Rr, Fault::Down, &[2]));
-    assert!(!is_needed(Scheduler::Dh, Fault::Down, &[1]));
-    assert!(is_needed(Scheduler::Dh, Fault::Dead, &[1]));
-    assert!(is_needed(Scheduler::Dh, Fault::None, &[1]));
 }

@@ -38,6 +38,14 @@ fn the_virtual_servers_check_must_watch_that_very_port() {
 }
 
 #[test]
+fn a_slow_check_hides_no_refusal() {
+    for (interval_ms, fall, is_quick) in [(1000, 2, true), (1000, 3, false), (30_000, 1, false)] {
+        let check = PoolCheck { interval_ms, fall, ..PoolCheck::new(CheckKind::Tcp) };
+        assert_eq!(is_hidden(Fault::None, |server| server.check = Some(check.into())), is_quick);
+    }
+}
+
+#[test]
 fn only_tcp_by_nat_has_refusals_to_hide() {
     assert!(!is_hidden(Fault::None, |server| server.lb_kind = Forward::Dr));
     assert!(!is_hidden(Fault::None, |server| server.protocol = Protocol::Udp));

@@ -59,8 +59,8 @@ pub struct Tickles {
     holders: BTreeMap<IpAddr, Option<NodeId>>,
     /// Those of them that this director serves.
     served: BTreeMap<IpAddr, (GroupId, Epoch)>,
-    /// The shared VIPs that this director serves. They have no lists, since no holder follows.
-    shared: BTreeMap<IpAddr, GroupId>,
+    /// All VIPs that this director has bound, also those without lists.
+    bound: BTreeMap<IpAddr, GroupId>,
     /// Each other director's latest start.
     incarnations: BTreeMap<NodeId, u64>,
     lists: Lists,
@@ -70,8 +70,8 @@ pub struct Tickles {
 impl Tickles {
     #[must_use]
     pub fn new(node: NodeId) -> Self {
-        let (holders, served, shared, incarnations, lists, rounds) = Default::default();
-        Self { node, holders, served, shared, incarnations, lists, rounds }
+        let (holders, served, bound, incarnations, lists, rounds) = Default::default();
+        Self { node, holders, served, bound, incarnations, lists, rounds }
     }
 
     /// Follows the log, and the leases under which this director has bound its VIPs.
@@ -90,11 +90,12 @@ impl Tickles {
         }
         let before = std::mem::take(&mut self.served);
         self.holders.clear();
-        self.shared.clear();
-        for (name, shares) in state.shares.iter().filter(|_| is_enabled(state)) {
-            let share = shares.get(&self.node).filter(|group| taken.contains_key(group));
-            if let Some((instance, group)) = state.config.instances.get(name).zip(share) {
-                self.shared.extend(instance.vips().map(|vip| (vip.address, *group)));
+        self.bound.clear();
+        for (name, group) in state.groups_at(self.node).iter() {
+            if let Some(instance) =
+                state.config.instances.get(name).filter(|_| taken.contains_key(group))
+            {
+                self.bound.extend(instance.vips().map(|vip| (vip.address, *group)));
             }
         }
         let instances = state.instances().filter(|_| is_enabled(state));
@@ -131,11 +132,16 @@ impl Tickles {
         }
     }
 
-    /// Takes connections that have ended on this host, because their VIP left or their real server is
-    /// down.
+    /// Takes balanced connections that this director has ended. The setting `tickle` is about
+    /// failovers, and does not apply.
+    pub fn handle_ended(&mut self, connections: Vec<ClientConnection>, now: BootNanos) {
+        self.rounds.add(connections, now);
+    }
+
+    /// Takes connections that were on this host when their VIP left.
     pub fn handle_stranded(&mut self, stranded: ByVip, now: BootNanos) {
         for (vip, connections) in stranded {
-            if self.group_of(vip).is_some() {
+            if self.served.contains_key(&vip) {
                 self.rounds.add(connections, now);
             } else {
                 self.lists.extend(vip, self.node, connections);
@@ -157,7 +163,7 @@ impl Tickles {
     /// The connections to tickle now.
     pub fn take_due(&mut self, now: BootNanos) -> ByVip {
         let mut due = by_vip(self.rounds.take_due(now));
-        due.retain(|vip, _| self.group_of(*vip).is_some());
+        due.retain(|vip, _| self.bound.contains_key(vip));
         due
     }
 
@@ -194,9 +200,9 @@ impl Tickles {
         !self.served.is_empty()
     }
 
-    /// The group of a served VIP.
+    /// The group of a VIP that this director has bound.
     #[must_use]
     pub fn group_of(&self, vip: IpAddr) -> Option<GroupId> {
-        self.served.get(&vip).map(|(group, _)| group).or(self.shared.get(&vip)).copied()
+        self.bound.get(&vip).copied()
     }
 }

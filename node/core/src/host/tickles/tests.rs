@@ -210,3 +210,14 @@ fn scans_keep_to_their_share_of_a_core_and_wait_for_a_change() {
     assert_eq!(scans_in_1000_s(25, true, 1), 200);
     assert_eq!(scans_in_1000_s(100, false, 1), 50);
 }
+
+#[test]
+fn a_dead_servers_clients_are_tickled_by_the_holder_whatever_the_setting() {
+    for (holder, is_told) in [(OWN, true), (OTHER, false)] {
+        let mut director = Director::new(holder);
+        Arc::make_mut(&mut director.state.config).global.tickle = Some(false);
+        director.grant(Some(holder));
+        director.tickles.handle_ended(clients(0..3).remove(&VIP).unwrap(), director.now);
+        assert_eq!(director.run(100), if is_told { clients(0..3) } else { ByVip::new() });
+    }
+}

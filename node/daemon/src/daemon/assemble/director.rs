@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use leasehold_dataplane::fence::Fence;
+use leasehold_dataplane::tickle::ClientConnection;
 use leasehold_model::NodeId;
 use leasehold_node_core::host::tickles::ByVip;
 use tokio::sync::mpsc;
@@ -40,10 +41,11 @@ impl Daemon {
         self.start_tracking()?;
         self.start_migration()?;
         let stranded = mpsc::channel(tickles::QUEUED_LISTS);
-        let tickles = self.start_tickles(data_dir.clone(), stranded.1, received_lists)?;
+        let ended = mpsc::channel(tickles::QUEUED_LISTS);
+        let tickles = self.start_tickles(data_dir.clone(), stranded.1, ended.1, received_lists)?;
         self.start_cloud(data_dir)?;
         self.start_checks(server_changes.0)?;
-        let services = self.start_services(stranded.0.downgrade())?;
+        let services = self.start_services(ended.0)?;
         let kernel = self.start_kernel(fence, reannounce.1, stranded.0)?;
         let notify = notify::spawn(notify::Inputs {
             name: settings.name.clone(),
@@ -126,6 +128,7 @@ impl Daemon {
         &self,
         data_dir: PathBuf,
         stranded: mpsc::Receiver<ByVip>,
+        ended: mpsc::Receiver<Vec<ClientConnection>>,
         received: mpsc::Receiver<(NodeId, ByVip)>,
     ) -> anyhow::Result<Thread> {
         let inputs = tickles::Inputs {
@@ -135,6 +138,7 @@ impl Daemon {
             desired: self.channels.desired.reader(),
             holding: self.channels.holding(),
             stranded,
+            ended,
             received,
             sender: ListSender::new(self.raft.clone(), self.dialer.clone()),
         };
@@ -241,7 +245,7 @@ impl Daemon {
     }
 
     /// Starts the handover and services threads. Returns the services thread, which programs IPVS.
-    fn start_services(&self, ended: mpsc::WeakSender<ByVip>) -> anyhow::Result<Thread> {
+    fn start_services(&self, ended: mpsc::Sender<Vec<ClientConnection>>) -> anyhow::Result<Thread> {
         let channels = &self.channels;
         let inputs = handover::Inputs {
             name: self.settings.name.clone(),

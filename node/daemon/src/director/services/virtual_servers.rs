@@ -18,7 +18,6 @@ use leasehold_dataplane::{
 use leasehold_model::{
     Config, Dataplane, GroupId, NodeId, Problem, VirtualServer, overridden_since,
 };
-use leasehold_node_core::host::tickles::{ByVip, by_vip};
 use leasehold_node_core::lease::member::{Desired, synced_groups};
 use leasehold_node_core::lease::report::ServiceFailures;
 use leasehold_raft::state::State;
@@ -50,8 +49,8 @@ pub(crate) struct VirtualServers {
     sysctls: Vec<IpvsSysctl>,
     rules: Rules,
     refusals: RefusalTable,
-    /// To the tickles thread, which ends with the kernel thread: the connections that were ended.
-    ended: mpsc::WeakSender<ByVip>,
+    /// To the tickles thread: the connections that were ended.
+    ended: mpsc::Sender<Vec<ClientConnection>>,
     /// Groups that can't be served in full.
     failures: ServiceFailures,
     forwarding: Forwarding,
@@ -69,7 +68,7 @@ impl VirtualServers {
         node: NodeId,
         path: &Path,
         loads: watch::Sender<Loads>,
-        ended: mpsc::WeakSender<ByVip>,
+        ended: mpsc::Sender<Vec<ClientConnection>>,
     ) -> std::io::Result<Self> {
         Ok(Self {
             node,
@@ -265,9 +264,9 @@ impl VirtualServers {
             }
         };
         if let Balancer::Ipvs(ipvs) = &mut balancer {
-            let nodest_conn = config.global.expire_nodest_conn.unwrap_or(true)
-                && service::needs_expire_nodest_conn(&self.table, open);
-            let warnings = ipvs.set_expiry(&self.table, nodest_conn, &mut self.journal)?;
+            let is_allowed = config.global.expire_nodest_conn.unwrap_or(true);
+            let expiring = if is_allowed { open } else { &BTreeSet::new() };
+            let warnings = ipvs.set_expiry(&self.table, expiring, &mut self.journal)?;
             for new in warnings.iter().filter(|why| !self.logged_sysctl_warnings.contains(why)) {
                 tracing::warn!("{new}");
             }
@@ -299,7 +298,7 @@ impl VirtualServers {
             return;
         }
         tracing::info!("ended {} connections of real servers that are down", ended.len());
-        if self.ended.upgrade().is_some_and(|tickles| tickles.try_send(by_vip(ended)).is_err()) {
+        if let Err(mpsc::error::TrySendError::Full(_)) = self.ended.try_send(ended) {
             tracing::warn!(
                 "too many lists of connections are queued, so these clients are not told"
             );

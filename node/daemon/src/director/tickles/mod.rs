@@ -1,5 +1,6 @@
 //! The tickles thread: lists this host's connections, sends the lists to the other directors, and
-//! tickles the former holder's clients, as [`Tickles`] decides. No takeover waits for it.
+//! tickles the clients of the former holder and of dead real servers, as [`Tickles`] decides. No
+//! takeover waits for it.
 
 pub(crate) mod exchange;
 mod saved;
@@ -35,9 +36,10 @@ pub(crate) struct Inputs {
     pub(crate) state: watch::Receiver<Arc<State>>,
     pub(crate) desired: watch::Receiver<Desired>,
     pub(crate) holding: Holding,
-    /// Connections whose clients must be told. The kernel thread sends those of VIPs that have left,
-    /// and the services thread those that it has ended.
+    /// From the kernel thread: the connections of VIPs that have left.
     pub(crate) stranded: mpsc::Receiver<ByVip>,
+    /// From the services thread: the connections that it has ended.
+    pub(crate) ended: mpsc::Receiver<Vec<tickle::ClientConnection>>,
     /// The lists of other directors.
     pub(crate) received: mpsc::Receiver<(NodeId, ByVip)>,
     pub(crate) sender: ListSender,
@@ -77,6 +79,7 @@ impl TicklesThread {
                     self.tickles.handle_stranded(stranded, boot_now());
                     self.inputs.sender.send_changes(&self.tickles);
                 }
+                Some(ended) = self.inputs.ended.recv() => self.tickles.handle_ended(ended, boot_now()),
                 Some((owner, lists)) = self.inputs.received.recv() => {
                     self.follow_log();
                     self.tickles.handle_received(owner, lists, boot_now());
