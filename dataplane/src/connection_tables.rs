@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use leasehold_dataplane_core::handshakes::StuckHandshake;
 use leasehold_dataplane_core::open_connections::{Destination, Phase, TcpEntry};
+use leasehold_dataplane_core::service::FlowState;
 use leasehold_ipvs::{Client, Connection, Kind, TcpState, connections};
+use leasehold_model::Protocol;
 use netlink_packet_core::NLM_F_DUMP;
-use netlink_packet_netfilter::conntrack::{
-    ConntrackAttribute, ConntrackMessage, ProtoInfo, ProtoInfoTCP,
-};
+use netlink_packet_netfilter::conntrack::ConntrackMessage;
 use netlink_packet_netfilter::{
     NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily,
 };
@@ -20,10 +20,6 @@ use netlink_sys::protocols::NETLINK_NETFILTER;
 
 use crate::conntrack::flow;
 use crate::netfilter::request;
-
-/// `TCP_CONNTRACK_ESTABLISHED`, `TCP_CONNTRACK_FIN_WAIT` and `TCP_CONNTRACK_CLOSE_WAIT`.
-const CONNTRACK_PHASES: [(u8, Phase); 3] =
-    [(3, Phase::Established), (4, Phase::HalfClosed), (5, Phase::HalfClosed)];
 
 /// IPVS keeps an entry for 60 s after a SYN, so such an entry has had no packet for 2 s.
 const STUCK_EXPIRES_S: u32 = 58;
@@ -99,20 +95,17 @@ pub fn open_in_conntrack(destination: &Destination) -> io::Result<u64> {
     let dump = NetfilterMessage::new(all_families, ConntrackMessage::Get(Vec::new()));
     request(&Socket::new(NETLINK_NETFILTER)?, dump, NLM_F_DUMP, |message| {
         if let NetfilterMessageInner::Conntrack(ConntrackMessage::New(entry)) = message?.inner
-            && let Some((flow, phase)) = flow(&entry).zip(entry.iter().find_map(tcp_phase))
+            && let Some(flow) = flow(&entry).filter(|flow| flow.protocol == Protocol::Tcp)
         {
+            let phase = match flow.state {
+                FlowState::Established => Phase::Established,
+                FlowState::HalfClosed => Phase::HalfClosed,
+                FlowState::Unanswered | FlowState::Opening | FlowState::Closed => Phase::Other,
+            };
             let entry = TcpEntry { service: flow.destination, real: flow.translated, phase };
             open += u64::from(destination.is_kept_busy_by(&entry));
         }
         Ok(())
     })?;
     Ok(open)
-}
-
-fn tcp_phase(attribute: &ConntrackAttribute) -> Option<Phase> {
-    let ConntrackAttribute::CtaProtoInfo(info) = attribute else { return None };
-    let [ProtoInfo::TCP(tcp)] = &info[..] else { return None };
-    let phases = CONNTRACK_PHASES.into_iter();
-    let mut found = phases.filter(|(state, _)| tcp.contains(&ProtoInfoTCP::State(*state)));
-    found.next().map(|(_, phase)| phase)
 }

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 
 use leasehold_lab::Result;
-use leasehold_lab::site::NatSite;
+use leasehold_lab::site::{LATER, NatSite};
 use leasehold_lab::vm::with_module;
 
 const WEB: &str = "192.168.1.100:80";
@@ -18,6 +18,10 @@ fn waits_for_open_and_half_closed_connections(dataplane: &str) -> Result<()> {
     let standby = (cluster.settled(NatSite::INSTANCE)? + 1) % cluster.nodes().len();
     let mut client = cluster.client.enter(|| TcpStream::connect(WEB))?.expect("a connection");
     let (mut server, _) = listener.accept().expect("a connection");
+    for end in [&client, &server] {
+        end.set_read_timeout(Some(LATER)).expect("a socket");
+    }
+    cluster.cli(standby, &["rs", "weight", WEB, "10.9.0.2", "1"])?;
     let drain = |timeout| {
         cluster.cli(standby, &["rs", "drain", WEB, "10.9.0.1", "--wait", "--timeout", timeout])
     };
