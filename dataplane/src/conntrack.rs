@@ -1,4 +1,4 @@
-//! Reads the conntrack table for the nftables backend: counts each real server's connections, and
+//! Reads the conntrack table, mainly for nftables: counts each real server's connections, and
 //! deletes [stale flows](Flow::is_stale). A thread of its own does that, because a large table takes
 //! seconds to read, and a takeover must not wait for it.
 
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use leasehold_dataplane_core::service::{Flow, FlowState, Key, Loads, Table, unservable};
+use leasehold_dataplane_core::service::{Flow, FlowState, Key, Loads, Table};
 use leasehold_model::Protocol;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 use netlink_packet_netfilter::conntrack::{
@@ -45,7 +45,7 @@ impl Conntrack {
         let ((table, tables), (found, loads)) =
             (watch::channel(Table::new()), watch::channel(Loads::default()));
         let (search_now, requests) = mpsc::sync_channel(1);
-        let (sender, ended) = mpsc::channel();
+        let (sender, ended) = mpsc::sync_channel(1);
         let has_ended = Arc::new(Notify::new());
         let signal = has_ended.clone();
         let report = move |connections| {
@@ -60,8 +60,7 @@ impl Conntrack {
     }
 
     /// Call this after the kernel has got `table`.
-    pub(crate) fn handle_table(&self, mut table: Table) {
-        table.retain(|key, service| unservable(key, service).is_none());
+    pub(crate) fn handle_table(&self, table: Table) {
         let has_udp = |table: &Table| {
             table.keys().any(|key| !matches!(key, Key::Address { protocol: Protocol::Tcp, .. }))
         };

@@ -45,7 +45,7 @@ impl Listing {
         if servers.is_empty() || self.running.is_some() || !is_due {
             return;
         }
-        let (sender, receiver) = mpsc::channel();
+        let (sender, receiver) = mpsc::sync_channel(1);
         let finished = self.finished.clone();
         let list = move || {
             let begun = Instant::now();

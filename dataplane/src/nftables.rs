@@ -217,7 +217,9 @@ impl Nftables {
                  only once): {error}"
             );
         }
-        self.conntrack.handle_table(table.clone());
+        let mut served = table.clone();
+        served.retain(|key, service| unservable(key, service).is_none());
+        self.conntrack.handle_table(served);
         // List the table now, before another program can change it.
         self.applied = Some((table.clone(), self.read()?));
         Ok(())

@@ -10,6 +10,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use leasehold_dataplane_core::service::{Table, refusal_chains};
+use tokio::sync::watch;
 
 use crate::nftables::NftError;
 use crate::rule_table::OwnTable;
@@ -25,8 +26,9 @@ type Addresses = BTreeSet<SocketAddr>;
 
 #[derive(Debug, Default)]
 pub struct RefusalTable {
-    wanted: Addresses,
-    thread: Option<(mpsc::Sender<Addresses>, JoinHandle<()>)>,
+    wanted: watch::Sender<Addresses>,
+    /// The sender wakes the thread, which ends when that is dropped.
+    thread: Option<(mpsc::SyncSender<()>, JoinHandle<()>)>,
 }
 
 impl RefusalTable {
@@ -35,25 +37,26 @@ impl RefusalTable {
         let wanted: Addresses =
             table.values().filter_map(|service| service.hides_refusals_at).collect();
         let is_left_behind = self.thread.is_none() && record.has(Owned::RefusalTable);
-        if wanted == self.wanted && !is_left_behind {
+        if wanted == *self.wanted.borrow() && !is_left_behind {
             return;
         }
         if self.thread.is_none() {
             record.note_or_warn(Owned::RefusalTable, true);
-            let (sender, receiver) = mpsc::channel();
+            let (sender, receiver) = mpsc::sync_channel(1);
+            let addresses = self.wanted.subscribe();
             let thread = std::thread::Builder::new().name("refusals".to_owned());
-            match thread.spawn(move || run(&receiver)) {
+            match thread.spawn(move || run(&receiver, &addresses)) {
                 Ok(thread) => self.thread = Some((sender, thread)),
                 Err(error) => {
                     return tracing::debug!(%error, "cannot start the thread for refusals");
                 }
             }
         }
+        self.wanted.send_replace(wanted);
         if let Some((sender, _)) = &self.thread {
-            // The thread ends only with the sender.
-            let _ = sender.send(wanted.clone());
+            // If the channel is full, the thread will wake anyway.
+            let _ = sender.try_send(());
         }
-        self.wanted = wanted;
     }
 
     /// Ends the thread, and removes the table if the `record` lists it.
@@ -82,17 +85,12 @@ fn delete(table: &mut OwnTable) -> Result<(), NftError> {
     }
 }
 
-fn run(requests: &mpsc::Receiver<Addresses>) {
+fn run(requests: &mpsc::Receiver<()>, addresses: &watch::Receiver<Addresses>) {
     let mut table = OwnTable::default();
-    let mut chains = String::new();
     let mut pause = Duration::MAX;
     let mut logged = None;
-    loop {
-        match requests.recv_timeout(pause) {
-            Ok(first) => chains = refusal_chains(&requests.try_iter().last().unwrap_or(first)),
-            Err(RecvTimeoutError::Timeout) => {}
-            Err(RecvTimeoutError::Disconnected) => return,
-        }
+    while requests.recv_timeout(pause) != Err(RecvTimeoutError::Disconnected) {
+        let chains = refusal_chains(&addresses.borrow());
         let result =
             if chains.is_empty() { delete(&mut table) } else { table.put(TABLE, chains.clone()) };
         pause = match result {

@@ -21,7 +21,7 @@ fn waits_for_open_and_half_closed_connections(dataplane: &str) -> Result<()> {
     for end in [&client, &server] {
         end.set_read_timeout(Some(LATER)).expect("a socket");
     }
-    cluster.cli(standby, &["rs", "weight", WEB, "10.9.0.2", "1"])?;
+    // It is the last server with a weight, and its connection must outlive that too.
     let drain = |timeout| {
         cluster.cli(standby, &["rs", "drain", WEB, "10.9.0.1", "--wait", "--timeout", timeout])
     };

@@ -154,6 +154,7 @@ fn chains(table: &Table) -> BTreeMap<String, String> {
             service.servers.iter().filter(|server| server.weight > 0).collect();
         // Without a map entry, this machine itself refuses the connection.
         if open.is_empty() {
+            chains.extend([idle_translation(key.family())]);
             continue;
         }
         let verdict = format!("goto {}", chain_name(key));
@@ -172,6 +173,14 @@ fn chains(table: &Table) -> BTreeMap<String, String> {
         lookups.rules("", "vmap").for_each(|rule| line(rules, &rule));
     }
     chains
+}
+
+/// A chain that no packet reaches. When the last translating rule goes, the kernel may stop tracking
+/// connections, and the open connections of the last real server would hang.
+fn idle_translation(family: Family) -> (String, String) {
+    let ip = header(family);
+    let loopback = if family == Family::Inet { "127.0.0.1" } else { "::1" };
+    (format!("keep-tracking-{ip}"), format!("dnat {ip} to {loopback}\n"))
 }
 
 /// A name that `nft` accepts, and that does not depend on the other services.

@@ -1,9 +1,10 @@
 //! The clients of a [server](super::server): steady requests, open connections and a UDP flow. Each
 //! runs on a thread of its own, which ends when its handle is dropped.
 
+use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, UdpSocket};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender, TryRecvError};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender, TryRecvError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -19,13 +20,13 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// A thread in a host's namespace.
 #[derive(Debug)]
 pub(crate) struct Client<T> {
-    end: Sender<()>,
+    end: SyncSender<()>,
     thread: JoinHandle<T>,
 }
 
 impl<T: Send + 'static> Client<T> {
     fn start(host: &Host, work: impl FnOnce(Receiver<()>) -> T + Send + 'static) -> Result<Self> {
-        let (end, ended) = mpsc::channel();
+        let (end, ended) = mpsc::sync_channel(1);
         Ok(Client { end, thread: host.enter(|| thread::spawn(|| work(ended)))? })
     }
 
@@ -51,21 +52,25 @@ pub(crate) struct Request {
 /// Begins `rate` requests a second, each on a new connection, however slow the earlier ones are.
 pub(crate) fn requests(host: &Host, to: SocketAddr, rate: u32) -> Result<Client<Vec<Request>>> {
     Client::start(host, move |ended| {
-        let (done, all) = mpsc::channel();
+        let mut all = Vec::new();
+        let mut running = VecDeque::new();
+        let result = |thread: JoinHandle<Request>| thread.join().expect("a request does not panic");
         let mut due = Instant::now();
         while ended.recv_timeout(due.saturating_duration_since(Instant::now()))
             == Err(RecvTimeoutError::Timeout)
         {
             due += Duration::from_secs(1) / rate;
-            let done = done.clone();
-            thread::spawn(move || {
+            running.push_back(thread::spawn(move || {
                 let begun_ns = now_ns();
                 let server = connect(to, REQUEST, PATIENCE).ok().map(|(_, name)| name);
-                done.send(Request { begun_ns, ended_ns: now_ns(), server })
-            });
+                Request { begun_ns, ended_ns: now_ns(), server }
+            }));
+            while let Some(thread) = running.pop_front_if(|thread| thread.is_finished()) {
+                all.push(result(thread));
+            }
         }
-        drop(done);
-        all.iter().collect()
+        all.extend(running.into_iter().map(result));
+        all
     })
 }
 

@@ -4,6 +4,8 @@
 //! So each daemon announces at startup the latest format that it reads. An entry is proposed only
 //! once all members read its format.
 
+use leasehold_model::Config;
+
 use super::client_checks::has_unproven;
 use super::common_results::has_other_items;
 use super::config_format::{
@@ -272,6 +274,10 @@ impl State {
         if has_unproven(&self.client_records) {
             return UNPROVEN_DIRECTORS;
         }
+        self.format_up_to_10(documents)
+    }
+
+    fn format_up_to_10(&self, documents: Vec<&Config>) -> u8 {
         if self.forks.is_some() || self.predecessors().nth(1).is_some() {
             return VERDICTS;
         }

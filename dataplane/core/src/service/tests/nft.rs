@@ -47,6 +47,7 @@ fn a_server_of_weight_0_is_left_out() {
     assert!(text.contains("dnat ip to 10.1.0.2:80") && !text.contains("10.1.0.1"), "{text}");
     let none = ruleset("t", &nat(&[("10.1.0.1:80", 0)]));
     assert!(!none.contains("10.0.0.1"), "this machine refuses: {none}");
+    assert!(none.contains("dnat ip to"), "open connections are still translated: {none}");
 }
 
 #[test]

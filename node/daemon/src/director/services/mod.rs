@@ -140,7 +140,7 @@ impl Services {
         }
         wait_for_connections(desired, &before.0);
         self.inputs.services_ready.send_replace(desired.serial);
-        servers.hide_refusals();
+        servers.redirect_syns();
         if is_periodic {
             servers.put_rules(desired, true);
         }

@@ -13,7 +13,7 @@ use leasehold_dataplane::service::{self, Drains, Health, Key, ReplyMonitor, Serv
 use leasehold_dataplane::tickle::ClientConnection;
 use leasehold_dataplane::{
     Balancer, BalancerError, DesiredServices, Failures, IpvsSysctl, Owned, PassResult,
-    RefusalTable, RuleTable, ServiceRecord, expiry, sync_pace,
+    RefusalTable, RuleTable, ServiceRecord, SwallowedSyns, expiry, sync_pace,
 };
 use leasehold_model::{
     Config, Dataplane, GroupId, NodeId, Problem, VirtualServer, overridden_since,
@@ -49,6 +49,7 @@ pub(crate) struct VirtualServers {
     sysctls: Vec<IpvsSysctl>,
     rules: Rules,
     refusals: RefusalTable,
+    swallowed_syns: SwallowedSyns,
     /// To the tickles thread: the connections that were ended.
     ended: mpsc::Sender<Vec<ClientConnection>>,
     /// Groups that can't be served in full.
@@ -79,6 +80,7 @@ impl VirtualServers {
             sysctls: Vec::new(),
             rules: Rules::default(),
             refusals: RefusalTable::default(),
+            swallowed_syns: SwallowedSyns::default(),
             ended,
             journal: ServiceRecord::open(path)?,
             balancer: None,
@@ -305,9 +307,15 @@ impl VirtualServers {
         }
     }
 
-    /// Updates the rules that hide refusals. Call it after the services are programmed.
-    pub(crate) fn hide_refusals(&mut self) {
+    /// Helps repeated SYNs to another real server. Call it after the services are programmed.
+    pub(crate) fn redirect_syns(&mut self) {
         self.refusals.reconcile(&self.table, &mut self.journal);
+        let is_tracked = self.sysctls.contains(&IpvsSysctl::CONNTRACK);
+        self.swallowed_syns.reconcile(if is_tracked {
+            &self.table
+        } else {
+            const { &Table::new() }
+        });
     }
 
     /// A service fails if a sysctl that its group needs can't be set.
