@@ -1,7 +1,7 @@
 //! `realserver up|down`: configures this machine as a real server, or undoes that.
 
 use std::net::IpAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::bail;
 use leasehold_daemon::support::out;
@@ -57,10 +57,19 @@ fn up(
     if persist && !has_systemd() {
         bail!("--persist needs systemd; run the command without it, and again at every boot");
     }
+    let is_temporary = |path: &&PathBuf| ["/tmp", "/run"].iter().any(|top| path.starts_with(top));
+    if let Some(path) = program.as_ref().filter(is_temporary) {
+        out::note(&format!(
+            "the unit runs {}, which a reboot may delete; install leasehold, and run this again",
+            path.display()
+        ));
+    }
     change_each(options, |servers, vip| {
         let mut done = servers.up(vip, of)?;
         if let Some(text) = unit_text(vip) {
             done.extend(Unit::of(vip).install(&text)?);
+        } else if Unit::of(vip).contradicts(of) {
+            out::note(&format!("the next boot restores the former setup of {vip}; add --persist"));
         }
         Ok(done)
     })?;

@@ -27,16 +27,13 @@ impl Unit {
     /// The unit's text, if `program` is this binary.
     pub(super) fn text(&self, setup: VipSetup, program: &Path, state_dir: Option<&Path>) -> String {
         // A service may listen on the VIP, and starts after the network. A gateway needs the network.
-        let (mode, order) = match setup.mode {
-            Mode::Dr => ("dr", "After=network-pre.target\nBefore=network.target"),
-            Mode::Tun => {
-                ("tun", "After=network-pre.target nftables.service\nBefore=network.target")
-            }
-            Mode::Nat => ("nat", "Wants=network-online.target\nAfter=network-online.target"),
+        let order = match setup.mode {
+            Mode::Dr => "After=network-pre.target\nBefore=network.target",
+            Mode::Tun => "After=network-pre.target nftables.service\nBefore=network.target",
+            Mode::Nat => "Wants=network-online.target\nAfter=network-online.target",
         };
         let vip = self.vip;
-        let mut command = format!("{} realserver up --vip {vip} --mode {mode}", quote(program));
-        command.extend(setup.gateway.map(|gateway| format!(" --gateway {gateway}")));
+        let mut command = format!("{} {}", quote(program), arguments(vip, setup));
         command.extend(state_dir.map(|path| format!(" --state-dir {}", quote(path))));
         format!(
             "# `leasehold realserver down --vip {vip}` removes this unit.\n\
@@ -49,7 +46,9 @@ impl Unit {
     /// What [`install`](Self::install) does, as shell commands.
     pub(super) fn install_commands(&self, text: &str) -> String {
         let (file, link) = (self.file.display(), self.link.display());
-        format!("cat > {file} <<'EOF'\n{text}EOF\nln -sf {file} {link}")
+        format!(
+            "cat > {file} <<'EOF'\n{text}EOF\nmkdir -p {UNITS}/{WANTED_BY}.wants\nln -sf {file} {link}"
+        )
     }
 
     /// Writes and enables the unit. Returns what was done, if anything.
@@ -71,6 +70,15 @@ impl Unit {
         Ok(Some(format!("# {} repeats this at every boot", self.file.display())))
     }
 
+    /// Whether an installed unit would set the VIP up in another way than `setup` at the next boot.
+    pub(super) fn contradicts(&self, setup: VipSetup) -> bool {
+        let wanted = arguments(self.vip, setup);
+        fs::read_to_string(&self.file).is_ok_and(|text| {
+            let mut commands = text.lines().filter_map(|line| line.split(" --state-dir ").next());
+            !commands.any(|command| command.ends_with(&wanted))
+        })
+    }
+
     fn installed_files(&self) -> impl Iterator<Item = &PathBuf> {
         [&self.link, &self.file].into_iter().filter(|path| path.symlink_metadata().is_ok())
     }
@@ -89,6 +97,16 @@ impl Unit {
     }
 }
 
+fn arguments(vip: IpAddr, setup: VipSetup) -> String {
+    let mode = match setup.mode {
+        Mode::Dr => "dr",
+        Mode::Tun => "tun",
+        Mode::Nat => "nat",
+    };
+    let gateway = setup.gateway.map(|gateway| format!(" --gateway {gateway}"));
+    format!("realserver up --vip {vip} --mode {mode}{}", gateway.unwrap_or_default())
+}
+
 /// A path as one word of `ExecStart`.
 fn quote(path: &Path) -> String {
     let text = path.display().to_string();
@@ -101,6 +119,18 @@ fn quote(path: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_installed_unit_contradicts_another_mode_or_gateway() {
+        let folder = tempfile::tempdir().unwrap();
+        let unit = Unit { file: folder.path().join("unit"), ..Unit::of([192, 0, 2, 1].into()) };
+        let nat = |last| VipSetup { mode: Mode::Nat, gateway: Some([10, 0, 0, last].into()) };
+        assert!(!unit.contradicts(nat(1)), "none is installed");
+        let text = unit.text(nat(11), Path::new("/usr/bin/leasehold"), Some(Path::new("/run/rs")));
+        fs::write(&unit.file, text).unwrap();
+        assert!(!unit.contradicts(nat(11)) && unit.contradicts(nat(1)));
+        assert!(unit.contradicts(VipSetup { mode: Mode::Dr, gateway: None }));
+    }
 
     #[test]
     fn a_unit_repeats_the_command_and_waits_for_the_network_only_for_a_gateway() {

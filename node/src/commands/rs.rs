@@ -8,7 +8,7 @@ use tonic::Code;
 
 use super::edit;
 use super::members;
-use super::rs_wait::wait_for_connections;
+use super::rs_wait::wait_until_drained;
 use super::show;
 use crate::args::{OverrideOptions, Rs, edit_args};
 use crate::support::client::{Target, code_of};
@@ -43,9 +43,9 @@ pub(crate) fn rs(target: &Target, command: &Rs) -> anyhow::Result<()> {
     };
     set_override(target, request, options)?;
     if let Rs::Drain { wait: true, timeout, .. } = command {
-        wait_for_connections(target, &counted, *timeout)?;
+        wait_until_drained(target, &counted, *timeout)?;
         if !options.output.json {
-            out::data("its connections have ended")?;
+            out::data("it has no open TCP connection")?;
         }
     }
     Ok(())

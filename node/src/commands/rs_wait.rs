@@ -14,7 +14,7 @@ const PAUSE_FACTOR: u32 = 4;
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 
 /// Returns once two counts in a row have found no connection.
-pub(super) fn wait_for_connections(
+pub(super) fn wait_until_drained(
     target: &Target,
     request: &CountConnectionsRequest,
     timeout: Duration,

@@ -39,7 +39,7 @@ fn waits_for_open_and_half_closed_connections(dataplane: &str) -> Result<()> {
     drop(server);
     assert_eq!(client.read_to_end(&mut Vec::new()).expect("the reply"), 5);
     let output = drain("20s")?;
-    assert!(output.ends_with("its connections have ended\n"), "{output}");
+    assert!(output.ends_with("it has no open TCP connection\n"), "{output}");
     Ok(())
 }
 

@@ -23,9 +23,9 @@ pub struct Loads {
 /// Connections to one real server.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Load {
-    /// Established connections.
+    /// Established connections, and with IPVS also those that are opening.
     pub active: u32,
-    /// Connections that are opening, or closed but still tracked. With UDP, all connections.
+    /// The other connections that are still tracked. With UDP, all connections.
     pub inactive: u32,
     pub traffic: Traffic,
 }

@@ -57,7 +57,9 @@ impl ReplyMonitor {
             let has_replied =
                 traffic.out_packets != counts.out_packets || loads.replied.contains(key);
             (counts.connections, counts.out_packets) = (traffic.connections, traffic.out_packets);
-            if has_replied || now.since(counts.last_connection) >= FORGOTTEN_AFTER {
+            // The checks have found the cause then.
+            let are_all_down = service.servers.iter().all(|server| server.weight == 0);
+            if has_replied || are_all_down || now.since(counts.last_connection) >= FORGOTTEN_AFTER {
                 (counts.unanswered, counts.since) = (0, None);
             } else if counts.unanswered >= MIN_CONNECTIONS
                 && now.since(*counts.since.get_or_insert(now)) >= REPLY_WITHIN
@@ -135,6 +137,25 @@ mod tests {
             }
         });
         assert_eq!(found, [35]);
+    }
+
+    #[test]
+    fn a_silence_ends_when_the_real_servers_are_out() {
+        let server =
+            VirtualServer { lb_kind: Forward::Nat, ..server("10.0.0.1:80", &["10.0.1.1:80"]) };
+        let health = Health::default();
+        let up =
+            desired(&config(vec![server]), &groups(), &open(&[1]), &health, &Default::default());
+        let mut out = up.clone();
+        out.values_mut().for_each(|service| service.servers[0].weight = 0);
+        let real = (*up.keys().next().unwrap(), at("10.0.1.1:80"));
+        let traffic = Traffic { connections: 9, ..Traffic::default() };
+        let by_server = [(real, Load { traffic, ..Load::default() })].into();
+        let loads = Loads { by_server, ..Loads::default() };
+        let mut monitor = ReplyMonitor::default();
+        let silences = [(&up, 0), (&up, 5), (&out, 6), (&up, 20)]
+            .map(|(table, time)| monitor.handle_loads(table, &loads, seconds(time)).len());
+        assert_eq!(silences, [0, 1, 0, 0]);
     }
 
     #[test]

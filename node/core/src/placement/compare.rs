@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{
-    Code, Condition, ConditionCause, Connectivity, ConnectivityFault, HelloResults, Instance,
+    Code, Condition, ConditionCause, Connectivity, ConnectivityFault, Down, HelloResults, Instance,
     MemberReport, Network, NodeId, Problem, Revision, Severity, Vip,
 };
 
@@ -165,11 +165,12 @@ impl<'a> Comparison<'a> {
         found: &Condition,
     ) -> bool {
         let own = director.report.and_then(|own| own.down.as_ref());
+        let has_more = |(down, own): (&Down, &Down)| !down.is_incomplete && down.lacks_some_of(own);
         self.reports_without(slot, found).any(|report| {
             let mut names = slot.members.iter().map(|(name, _)| Some(*name));
             names.all(|name| report.conditions.find(name, Code::RealServersRecovered).is_none())
                 // Older members do not report the condition, so compare the real servers too.
-                && report.down.as_ref().zip(own).is_some_and(|(down, own)| !down.is_incomplete && down.lacks_some_of(own))
+                && report.down.as_ref().zip(own).is_some_and(has_more)
         })
     }
 

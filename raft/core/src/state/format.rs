@@ -145,11 +145,13 @@ impl Command {
             }
             Self::Migration(_) => MIGRATION,
             Self::Asked { command, .. } if let Self::Migration(_) = &**command => MIGRATION,
-            Self::Transaction(all) if let [Self::Migration(_), ..] = all[..] => MIGRATION,
-            Self::Transaction(_)
-            | Self::Unconfirmed { .. }
-            | Self::Confirm { .. }
-            | Self::Revert { .. } => SAFE_CHANGES,
+            Self::Transaction(all) if let [Self::Migration(_), ..] = all[..] => {
+                format_of_wrapper(self, MIGRATION)
+            }
+            Self::Transaction(_) | Self::Unconfirmed { .. } => {
+                format_of_wrapper(self, SAFE_CHANGES)
+            }
+            Self::Confirm { .. } | Self::Revert { .. } => SAFE_CHANGES,
             Self::Asked { command, .. } if let Self::Confirm { .. } = &**command => SAFE_CHANGES,
             Self::AutoQuorum | Self::CaughtUp { .. } | Self::Yield { .. } => LINEAGE,
             Self::Asked { command, .. } if **command == Self::AutoQuorum => LINEAGE,
@@ -198,6 +200,23 @@ impl Command {
             | Self::Remove { .. } => FIRST,
         }
     }
+}
+
+/// The later of a wrapping command's `own` format and that of the configuration in it.
+#[expect(clippy::wildcard_enum_match_arm, reason = "no other command holds a configuration")]
+fn format_of_wrapper(wrapper: &Command, own: u8) -> u8 {
+    let mut formats = vec![own];
+    let mut commands = vec![wrapper];
+    while let Some(command) = commands.pop() {
+        match command {
+            Command::Transaction(all) => commands.extend(all),
+            Command::Unconfirmed { change, .. } => commands.push(change),
+            Command::Apply { config, .. } => formats.push(format_of(config)),
+            Command::Revise(part) => formats.extend(part.changes.iter().map(format_of_change)),
+            _ => {}
+        }
+    }
+    formats.into_iter().max().unwrap_or(own)
 }
 
 fn is_notify_failure(event: &Event) -> bool {

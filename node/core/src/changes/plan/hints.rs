@@ -51,7 +51,8 @@ pub fn slow_check_hint(before: &Config, after: &Config) -> Option<String> {
     })?;
     Some(format!(
         "hint: {first}{others} has a check that runs only once a minute; set its delay_loop_ms, or \
-         replace it with the virtual server's quick check, such as check={}",
+         replace it with the virtual server's quick check: leasehold vs set {} check={}",
+        first.virtual_server(),
         suitable_check(&first)
     ))
 }

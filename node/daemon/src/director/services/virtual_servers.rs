@@ -311,11 +311,8 @@ impl VirtualServers {
     pub(crate) fn redirect_syns(&mut self) {
         self.refusals.reconcile(&self.table, &mut self.journal);
         let is_tracked = self.sysctls.contains(&IpvsSysctl::CONNTRACK);
-        self.swallowed_syns.reconcile(if is_tracked {
-            &self.table
-        } else {
-            const { &Table::new() }
-        });
+        let tracked = if is_tracked { &self.table } else { &Table::new() };
+        self.swallowed_syns.reconcile(tracked);
     }
 
     /// A service fails if a sysctl that its group needs can't be set.

@@ -164,6 +164,9 @@ fn assert_format(document: &serde_json::Value, format: u8) {
     let parts = empty.parts(&config, note(), 1 << 20).into_iter();
     assert_eq!(parts.map(|part| Command::Revise(part).format()).max(), Some(format), "{document}");
     assert_eq!(Command::apply_whole(config.clone(), None, note()).format(), format, "{document}");
+    let change = Box::new(Command::apply_whole(config.clone(), None, note()));
+    let wrapped = Command::Transaction(vec![Command::Unconfirmed { change, within_ms: 1 }]);
+    assert_eq!(wrapped.format(), format.max(9), "{document}");
     let state = crate::state::State { config: config.into(), ..empty };
     assert_eq!(state.format(), format, "{document}");
 }

@@ -19,6 +19,10 @@ use crate::api::status::virtual_servers::load;
 
 type Count = Result<CountConnectionsResponse, Status>;
 
+/// The kernel's count lacks the half-closed connections, and IPVS's includes unanswered SYNs. Reading
+/// the table is slow, so it is left until the count has fallen to this number.
+const READ_UP_TO: u32 = 1000;
+
 impl ControlService {
     pub(crate) async fn count_open_connections(&self, request: CountConnectionsRequest) -> Count {
         let state = self.state();
@@ -56,8 +60,7 @@ impl ControlService {
         let loads = self.view.loads.borrow().clone();
         let active = load(&keys, destination.real, &loads).map_or(0, |load| load.active);
         let only_udp = |key: &Key| matches!(key, Key::Address { protocol: Protocol::Udp, .. });
-        // Reading the table is slow, and only needed to find half-closed connections.
-        let open = if active > 0 || keys.iter().all(only_udp) {
+        let open = if active > READ_UP_TO || keys.iter().all(only_udp) {
             active.into()
         } else {
             let dataplane = state.config.global.dataplane;
