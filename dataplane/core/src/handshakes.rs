@@ -156,7 +156,8 @@ impl Watched {
         load: Load,
         now: BootNanos,
     ) -> (Option<BootNanos>, Option<Suspicion>) {
-        let (before, after) = (&self.load.traffic, &load.traffic);
+        let before = &self.load.traffic;
+        let after = &load.traffic;
         let connections = after.connections.saturating_sub(before.connections);
         let packets = after.in_packets.saturating_sub(before.in_packets);
         let bytes = after.in_bytes.saturating_sub(before.in_bytes);
@@ -241,7 +242,8 @@ mod tests {
         fn new(lb_kind: Forward) -> Self {
             let server =
                 VirtualServer { lb_kind, ..server("10.0.0.1:80", &["10.0.1.1:80", "10.0.1.2:80"]) };
-            let (config, health) = (config(vec![server]), Health::default());
+            let config = config(vec![server]);
+            let health = Health::default();
             let table = desired(&config, &groups(), &open(&[1]), &health, &Default::default());
             let monitor = HandshakeMonitor::default();
             Self {

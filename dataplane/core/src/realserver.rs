@@ -291,7 +291,8 @@ impl fmt::Display for SystemChange {
                 write!(f, "ip {} route replace default via {gateway}", family(*gateway))
             }
             Self::MssLimit(vip) => {
-                let (table, mss) = (mss_table(*vip), tunnel_mss(*vip));
+                let table = mss_table(*vip);
+                let mss = tunnel_mss(*vip);
                 let ip = if vip.is_ipv4() { "ip" } else { "ip6" };
                 write!(
                     f,

@@ -209,9 +209,7 @@ fn a_udp_flow_leaves_a_dead_real_server_but_not_a_drained_server() {
             (0..100).any(|_| client.send_to(b"x", &vip).is_ok() && socket.recv(&mut [0]).is_ok())
         };
         let mut serve = |real: &[(&str, u16)]| {
-            // Keeps conntrack active while the UDP service has no real server.
-            let other = server("10.0.0.1:80", Protocol::Tcp, &[("10.1.0.1:80", 1)]);
-            put(&mut balancer, &table(vec![other, server(&vip, Protocol::Udp, real)]))
+            put(&mut balancer, &table(vec![server(&vip, Protocol::Udp, real)]))
         };
         serve(&[]);
         assert!(arrives_at(&vip));

@@ -98,7 +98,8 @@ pub(crate) fn check(target: &Target, file: Option<&PathBuf>, output: Output) -> 
     {
         out::note(&hint);
     }
-    let (instances, servers) = (config.instances.len(), config.virtual_servers.len());
+    let instances = config.instances.len();
+    let servers = config.virtual_servers.len();
     let name = document.name;
     let message = format!("{name} is valid; instances: {instances}, virtual servers: {servers}");
     out::done(&message, false, output.json)

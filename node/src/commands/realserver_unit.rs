@@ -45,7 +45,8 @@ impl Unit {
 
     /// What [`install`](Self::install) does, as shell commands.
     pub(super) fn install_commands(&self, text: &str) -> String {
-        let (file, link) = (self.file.display(), self.link.display());
+        let file = self.file.display();
+        let link = self.link.display();
         format!(
             "cat > {file} <<'EOF'\n{text}EOF\nmkdir -p {UNITS}/{WANTED_BY}.wants\nln -sf {file} {link}"
         )

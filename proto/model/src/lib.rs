@@ -12,6 +12,7 @@ mod cloud;
 mod condition;
 mod config;
 mod connectivity;
+mod end_connections;
 mod endpoint;
 mod fnv;
 mod id;
@@ -53,6 +54,7 @@ pub use cloud::{AttachmentStatus, AwsSettings, Cloud, CloudCommands, CloudUrls, 
 pub use condition::{Code, Condition, ConditionCause, Conditions, Problem, Severity, Since, Tag};
 pub use config::{Auth, AuthType, Candidate, Config, Global, Instance, Scope, Unit, Vip};
 pub use connectivity::{Connectivity, ConnectivityFault, HelloResults};
+pub use end_connections::EndConnections;
 pub use endpoint::TrackEndpoint;
 pub use fnv::fnv1a;
 pub use id::{Epoch, GroupId, NodeId, Revision};
@@ -75,9 +77,9 @@ pub use track::{
 pub use tracked_item::{ItemKind, ItemResult, TrackedItem};
 pub use verdict::HealthVerdict;
 pub use virtual_server::{
-    Damping, EndConnections, Family, Forward, Fwmark, GroupEntry, Persistence, Protocol,
-    RealServer, Scheduler, SchedulerFlags, Script, ServerKey, Service, SorryServer, Tunnel,
-    TunnelChecksum, TunnelKind, VirtualServer, VirtualServerGroup,
+    Damping, Family, Forward, Fwmark, GroupEntry, Persistence, Protocol, RealServer, Scheduler,
+    SchedulerFlags, Script, ServerKey, Service, SorryServer, Tunnel, TunnelChecksum, TunnelKind,
+    VirtualServer, VirtualServerGroup,
 };
 pub use vrrp::{Adverts, ForeignMaster, Garp, OWNER, Vmac, VrrpVersion};
 pub use zoned::{Zoned, zone_of};

@@ -7,6 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::check::Check;
 use crate::config::is_default;
+use crate::end_connections::EndConnections;
 use crate::pool_check::PoolCheck;
 use crate::port_set::PortRange;
 use crate::sorted::Keyed;
@@ -89,19 +90,6 @@ pub struct VirtualServer {
     /// order.
     #[serde(rename = "real_server", deserialize_with = "exact")]
     pub real_servers: Vec<RealServer>,
-}
-
-/// When the holder ends the open connections of a real server, and tells their clients.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum EndConnections {
-    /// When its host answers neither checks nor pings. A service that has only UDP moves its flows
-    /// as soon as the server has weight 0.
-    #[default]
-    WhenDead,
-    /// As soon as it fails a check or is disabled.
-    WhenDown,
-    Never,
 }
 
 /// Flap damping: keeps a real server down if it fails too often.

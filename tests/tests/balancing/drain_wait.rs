@@ -13,7 +13,8 @@ fn waits_for_open_and_half_closed_connections(dataplane: &str) -> Result<()> {
     let mut site = NatSite::start()?;
     site.real[0].stop();
     let listener = site.real[0].host.enter(|| TcpListener::bind("0.0.0.0:80"))?.expect("a port");
-    let (cluster, pool) = (&site.cluster, NatSite::config("rr", [1, 0, 0], ""));
+    let cluster = &site.cluster;
+    let pool = NatSite::config("rr", [1, 0, 0], "");
     cluster.apply("toml", &format!("[global]\ndataplane = \"{dataplane}\"\n{pool}"))?;
     let standby = (cluster.settled(NatSite::INSTANCE)? + 1) % cluster.nodes().len();
     let mut client = cluster.client.enter(|| TcpStream::connect(WEB))?.expect("a connection");

@@ -179,16 +179,12 @@ fn usual_weight(server: &VirtualServer, real: &RealServer, overrides: &Overrides
     }
 }
 
-/// A UDP flow has no end that could be awaited, so it leaves a server that is out of service. Beside
-/// TCP it may belong to a session, such as a call, which a drain lets finish.
+/// A UDP flow has no end that could be awaited, so it leaves a server that is out of service.
 fn ending(setting: EndConnections, reason: Reason, protocols: &[Protocol]) -> Ending {
     match (setting, reason) {
-        (EndConnections::Never, _) | (_, Reason::Unproven) => Ending::Nothing,
+        (EndConnections::Never, _) | (_, Reason::Unproven | Reason::Drained) => Ending::Nothing,
         (_, Reason::Dead) | (EndConnections::WhenDown, Reason::Down) => Ending::Everything,
-        (_, Reason::Drained) if protocols == [Protocol::Udp] => Ending::UdpFlows,
-        (_, Reason::Replaced | Reason::Down) if protocols.contains(&Protocol::Udp) => {
-            Ending::UdpFlows
-        }
-        (_, Reason::Drained | Reason::Replaced | Reason::Down) => Ending::Nothing,
+        _ if protocols.contains(&Protocol::Udp) => Ending::UdpFlows,
+        (_, Reason::Replaced | Reason::Down) => Ending::Nothing,
     }
 }

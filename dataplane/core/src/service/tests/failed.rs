@@ -163,8 +163,8 @@ fn a_standby_and_an_unproven_server_end_nothing() {
 fn udp_flows_move_at_once_unless_tcp_connections_would_end_with_them() {
     let datagrams = flow(Protocol::Udp, FlowState::Established);
     assert_eq!(in_ipvs(&udp(), Fault::Down, &[]).0, None);
-    assert_eq!(in_ipvs(&udp(), Fault::Drained, &[]).0, None);
-    assert_eq!(Director::new(Expiry::default(), &[]).suffer(&udp(), Fault::Drained), Some(0));
+    assert_eq!(in_ipvs(&udp(), Fault::Disabled, &[]).0, None);
+    assert_eq!(in_ipvs(&udp(), Fault::Drained, &[datagrams]).0, Some(0));
 
     let half_closed = flow(Protocol::Tcp, FlowState::HalfClosed);
     assert_eq!(in_ipvs(&mixed(), Fault::Down, &[datagrams, half_closed]), (Some(0), 0));
