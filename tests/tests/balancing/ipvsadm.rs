@@ -28,10 +28,12 @@ fn schedulers() -> Vec<Service> {
             "address = \"192.168.1.100:{port}\"\nlb_algo = \"{name}\"\nlb_kind = \"DR\"\n\
              real_server = [{{ address = \"192.168.1.7:{port}\", weight = 3 }}]"
         );
+        let has_fallback = ["sh", "mh"].contains(&name);
+        let flags = if has_fallback { format!(" -b {name}-fallback") } else { String::new() };
         service(
             &toml,
             &[
-                &format!("-A -t 192.168.1.100:{port} -s {name}"),
+                &format!("-A -t 192.168.1.100:{port} -s {name}{flags}"),
                 &format!("-a -t 192.168.1.100:{port} -r 192.168.1.7:{port} -g -w 3"),
             ],
         )
@@ -41,10 +43,10 @@ fn schedulers() -> Vec<Service> {
 
 fn flags() -> Vec<Service> {
     let cases = [
-        (1100, "sh", "\"sh-port\"", "sh-port"),
+        (1100, "sh", "\"sh-port\"", "sh-fallback,sh-port"),
         (1101, "sh", "\"sh-fallback\", \"sh-port\"", "sh-fallback,sh-port"),
         (1102, "mh", "\"mh-fallback\"", "mh-fallback"),
-        (1103, "mh", "\"mh-port\"", "mh-port"),
+        (1103, "mh", "\"mh-port\"", "mh-fallback,mh-port"),
         (1104, "rr", "\"flag-3\"", "flag-3"),
     ];
     let build = |(port, name, flags, read): (u16, &str, &str, &str)| {
@@ -154,7 +156,11 @@ fn methods() -> Vec<Service> {
             "address = \"192.168.1.100:1404\"\nlb_algo = \"rr\"\n\
              sorry_server = \"10.9.0.9:80\"\n\
              real_server = [{ address = \"10.9.0.1:80\", weight = 0 }]",
-            &["-A -t 192.168.1.100:1404 -s rr", "-a -t 192.168.1.100:1404 -r 10.9.0.9:80 -m -w 1"],
+            &[
+                "-A -t 192.168.1.100:1404 -s rr",
+                "-a -t 192.168.1.100:1404 -r 10.9.0.1:80 -m -w 0",
+                "-a -t 192.168.1.100:1404 -r 10.9.0.9:80 -m -w 1",
+            ],
         ),
     ]
 }
