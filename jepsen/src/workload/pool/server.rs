@@ -109,7 +109,10 @@ fn serve(mut stream: &TcpStream, name: u8) -> io::Result<()> {
 /// Returns each datagram's eight bytes and the name, until the socket is shut down.
 fn respond(socket: &UdpSocket, name: u8) {
     let mut datagram = [name; 9];
-    while let Ok((8, peer)) = socket.recv_from(&mut datagram[..8]) {
+    // After a shutdown there is no sender, and `recv_from` would panic.
+    while let Ok(1..) = socket.peek(&mut [0])
+        && let Ok((8, peer)) = socket.recv_from(&mut datagram[..8])
+    {
         let _lost = socket.send_to(&datagram, peer);
     }
 }
