@@ -1,25 +1,23 @@
-//! Answers questions about balanced connections that the counters can't, from the connection table of
-//! IPVS or conntrack. All calls block.
+//! Reads the balanced connections from the table of IPVS or conntrack. All calls block.
 
+use std::collections::BTreeSet;
 use std::io;
+use std::net::IpAddr;
+use std::ops::ControlFlow;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
 use leasehold_dataplane_core::handshakes::StuckHandshake;
-use leasehold_dataplane_core::open_connections::{Destination, Phase, TcpEntry};
-use leasehold_dataplane_core::service::FlowState;
+use leasehold_dataplane_core::service::{Flow, FlowState};
 use leasehold_ipvs::{Client, Connection, Kind, TcpState, connections};
-use leasehold_model::Protocol;
-use netlink_packet_core::NLM_F_DUMP;
-use netlink_packet_netfilter::conntrack::ConntrackMessage;
-use netlink_packet_netfilter::{
-    NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily,
-};
-use netlink_sys::Socket;
-use netlink_sys::protocols::NETLINK_NETFILTER;
+use leasehold_model::{Dataplane, Protocol};
 
-use crate::conntrack::flow;
-use crate::netfilter::request;
+use crate::conntrack;
+use crate::tickle::ClientConnection;
+
+/// No larger table of IPVS is listed for tickles. On older kernels, the time to read the table grows
+/// with the square of its size.
+pub const IPVS_LISTED_MAX: u64 = 50_000;
 
 /// IPVS keeps an entry for 60 s after a SYN, so such an entry has had no packet for 2 s.
 const STUCK_EXPIRES_S: u32 = 58;
@@ -37,10 +35,14 @@ pub struct Occupancy {
 /// `None` if IPVS is not loaded, or can't be read. This does not load it.
 #[must_use]
 pub fn ipvs_occupancy() -> Option<Occupancy> {
-    let mut client = Path::new("/proc/net/ip_vs").exists().then(Client::open)?.ok()?;
+    let mut client = is_ipvs_loaded().then(Client::open)?.ok()?;
     let servers = client.table().ok()?.into_iter().flat_map(|(_, servers)| servers);
     let entries = servers.flat_map(|server| [server.active, server.inactive]).map(u64::from).sum();
     Some(Occupancy { entries, buckets: client.info().ok()?.table_size })
+}
+
+fn is_ipvs_loaded() -> bool {
+    Path::new("/proc/net/ip_vs").exists()
 }
 
 /// The stuck handshakes in the first part of the IPVS table, which is in the order of a hash.
@@ -56,56 +58,117 @@ pub fn stuck_handshakes() -> Vec<StuckHandshake> {
     stuck.collect()
 }
 
-/// Counts the open TCP connections of a real server in IPVS.
-///
-/// # Errors
-/// If the table can't be read.
-pub fn open_in_ipvs(destination: &Destination) -> io::Result<u64> {
-    let timeouts = Client::open().and_then(|mut client| client.timeouts());
-    let after_fin = timeouts.map_err(io::Error::other)?.tcp_fin.unwrap_or_default();
-    let mut open = 0;
-    for connection in connections()? {
-        let Connection { kind, service, real, expires, .. } = connection?;
-        let Kind::Tcp(state) = kind else { continue };
-        let phase = match state {
-            TcpState::Established => Phase::Established,
-            TcpState::CloseWait => Phase::HalfClosed,
-            TcpState::FinWait => Phase::MaybeClosed {
-                idle: Duration::from_secs(after_fin.saturating_sub(expires).into()),
-            },
-            TcpState::SynSent
-            | TcpState::SynReceived
-            | TcpState::SynAck
-            | TcpState::LastAck
-            | TcpState::TimeWait
-            | TcpState::Close => Phase::Other,
-        };
-        open += u64::from(destination.is_kept_busy_by(&TcpEntry { service, real, phase }));
-    }
-    Ok(open)
+/// Why the clients of the VIPs were not listed.
+#[derive(Debug, thiserror::Error)]
+pub enum ListError {
+    #[error("the table of IPVS has more than {IPVS_LISTED_MAX} entries")]
+    TooLarge,
+    #[error("the table of connections can't be read: {0}")]
+    Unreadable(#[from] io::Error),
 }
 
-/// Counts the open TCP connections of a real server in conntrack, which nftables uses.
-///
-/// # Errors
-/// If the table can't be read.
-pub fn open_in_conntrack(destination: &Destination) -> io::Result<u64> {
-    let mut open = 0;
-    let all_families = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, 0);
-    let dump = NetfilterMessage::new(all_families, ConntrackMessage::Get(Vec::new()));
-    request(&Socket::new(NETLINK_NETFILTER)?, dump, NLM_F_DUMP, |message| {
-        if let NetfilterMessageInner::Conntrack(ConntrackMessage::New(entry)) = message?.inner
-            && let Some(flow) = flow(&entry).filter(|flow| flow.protocol == Protocol::Tcp)
-        {
-            let phase = match flow.state {
-                FlowState::Established => Phase::Established,
-                FlowState::HalfClosed => Phase::HalfClosed,
-                FlowState::Unanswered | FlowState::Opening | FlowState::Closed => Phase::Other,
-            };
-            let entry = TcpEntry { service: flow.destination, real: flow.translated, phase };
-            open += u64::from(destination.is_kept_busy_by(&entry));
+/// Where the kernel keeps the balanced connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConnectionTable {
+    Ipvs,
+    /// The table of the nftables balancer.
+    Conntrack,
+}
+
+impl ConnectionTable {
+    #[must_use]
+    pub fn of(dataplane: Dataplane) -> Self {
+        if dataplane != Dataplane::Nftables && is_ipvs_loaded() {
+            Self::Ipvs
+        } else {
+            Self::Conntrack
         }
-        Ok(())
-    })?;
-    Ok(open)
+    }
+
+    /// At most `limit` of the open TCP connections that are balanced from `vips`.
+    ///
+    /// # Errors
+    /// If the table is too large, or can't be read `within` that time.
+    pub fn clients(
+        self,
+        vips: &BTreeSet<IpAddr>,
+        limit: usize,
+        within: Duration,
+    ) -> Result<Vec<ClientConnection>, ListError> {
+        let is_too_large = |entries| self == Self::Ipvs && entries > IPVS_LISTED_MAX;
+        if self == Self::Ipvs && ipvs_occupancy().is_some_and(|table| is_too_large(table.entries)) {
+            return Err(ListError::TooLarge);
+        }
+        // The occupancy leaves out the entries of removed services.
+        let mut entries = 0;
+        let mut clients = Vec::new();
+        self.read(within, |flow| {
+            entries += 1;
+            // Conntrack also has the connections that end on this host.
+            let is_balanced = self == Self::Ipvs || flow.translated != flow.destination;
+            if is_balanced && flow.is_open_connection() && vips.contains(&flow.destination.ip()) {
+                clients.push(ClientConnection::new(flow.destination, flow.client));
+            }
+            if clients.len() >= limit || is_too_large(entries) {
+                return ControlFlow::Break(());
+            }
+            ControlFlow::Continue(())
+        })?;
+        if is_too_large(entries) { Err(ListError::TooLarge) } else { Ok(clients) }
+    }
+
+    /// Passes each flow to `each`, until that breaks off.
+    ///
+    /// # Errors
+    /// If the table can't be read `within` that time.
+    pub fn read(
+        self,
+        within: Duration,
+        mut each: impl FnMut(Flow) -> ControlFlow<()>,
+    ) -> io::Result<()> {
+        let begun = Instant::now();
+        let each = |flow| {
+            if begun.elapsed() > within {
+                return Err(io::Error::new(io::ErrorKind::TimedOut, "the table is too large"));
+            }
+            Ok(each(flow))
+        };
+        match self {
+            Self::Ipvs => read_ipvs(each),
+            Self::Conntrack => conntrack::read(each),
+        }
+    }
+}
+
+fn read_ipvs(mut each: impl FnMut(Flow) -> io::Result<ControlFlow<()>>) -> io::Result<()> {
+    let timeouts = Client::open().and_then(|mut client| client.timeouts());
+    let after_fin = timeouts.map_err(io::Error::other)?.tcp_fin.unwrap_or_default();
+    for connection in connections()? {
+        let Connection { kind, client, service, real, expires } = connection?;
+        let (protocol, state) = match kind {
+            Kind::Template(_) => continue,
+            Kind::Udp => (Protocol::Udp, FlowState::Established),
+            Kind::Tcp(state) => {
+                (Protocol::Tcp, tcp_state(state, after_fin.saturating_sub(expires)))
+            }
+        };
+        if each(Flow { protocol, state, client, destination: service, translated: real })?
+            .is_break()
+        {
+            break;
+        }
+    }
+    Ok(())
+}
+
+fn tcp_state(state: TcpState, seconds_since_fin: u32) -> FlowState {
+    match state {
+        TcpState::SynSent | TcpState::SynReceived | TcpState::SynAck => FlowState::Opening,
+        TcpState::Established => FlowState::Established,
+        TcpState::CloseWait => FlowState::HalfClosed,
+        TcpState::FinWait => {
+            FlowState::MaybeClosed { idle: Duration::from_secs(seconds_since_fin.into()) }
+        }
+        TcpState::TimeWait | TcpState::Close | TcpState::LastAck => FlowState::Closed,
+    }
 }

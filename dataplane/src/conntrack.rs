@@ -4,6 +4,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
@@ -127,15 +128,8 @@ fn search(
     if table.borrow().is_empty() && before.is_empty() {
         return Ok(loads);
     }
-    let (reader, writer) = (Socket::new(NETLINK_NETFILTER)?, Socket::new(NETLINK_NETFILTER)?);
-    let all_families = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, 0);
-    let dump = NetfilterMessage::new(all_families, ConntrackMessage::Get(Vec::new()));
-    request(&reader, dump, NLM_F_DUMP, |message| {
-        let message = message?;
-        let NetfilterMessageInner::Conntrack(ConntrackMessage::New(entry)) = message.inner else {
-            return Ok(());
-        };
-        let Some(flow) = flow(&entry) else { return Ok(()) };
+    let writer = Socket::new(NETLINK_NETFILTER)?;
+    dump(|flow, header, entry| {
         if let Some(server) = flow.real_server(&table.borrow()) {
             if entry.iter().any(has_reply) {
                 loads.replied.insert(server.0);
@@ -147,18 +141,41 @@ fn search(
                 load.inactive += 1;
             }
         }
-        if !flow.is_stale(&table.borrow(), before) {
-            return Ok(());
+        if flow.is_stale(&table.borrow(), before) {
+            ended.extend(flow.waiting_client());
+            // The whole entry includes its zone and its id, which a newer flow does not match.
+            let delete = NetfilterMessage::new(header, ConntrackMessage::Delete(entry));
+            match request(&writer, delete, NLM_F_ACK, |reply| {
+                reply.and(Ok(ControlFlow::Continue(())))
+            }) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                result => result?,
+            }
         }
-        ended.extend(flow.waiting_client());
-        // The whole entry includes its zone and its id, which a newer flow does not match.
-        let delete = NetfilterMessage::new(message.header, ConntrackMessage::Delete(entry));
-        match request(&writer, delete, NLM_F_ACK, |reply| reply.map(drop)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-            result => result,
-        }
+        Ok(ControlFlow::Continue(()))
     })?;
     Ok(loads)
+}
+
+/// Passes each flow to `each`, until that breaks off.
+pub(crate) fn read(mut each: impl FnMut(Flow) -> io::Result<ControlFlow<()>>) -> io::Result<()> {
+    dump(|flow, _, _| each(flow))
+}
+
+fn dump(
+    mut each: impl FnMut(Flow, NetfilterHeader, Vec<ConntrackAttribute>) -> io::Result<ControlFlow<()>>,
+) -> io::Result<()> {
+    let all_families = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, 0);
+    let dump = NetfilterMessage::new(all_families, ConntrackMessage::Get(Vec::new()));
+    request(&Socket::new(NETLINK_NETFILTER)?, dump, NLM_F_DUMP, |message| {
+        let message = message?;
+        if let NetfilterMessageInner::Conntrack(ConntrackMessage::New(entry)) = message.inner
+            && let Some(flow) = flow(&entry)
+        {
+            return each(flow, message.header, entry);
+        }
+        Ok(ControlFlow::Continue(()))
+    })
 }
 
 fn has_reply(attribute: &ConntrackAttribute) -> bool {
@@ -181,7 +198,7 @@ fn tcp_state(attribute: &ConntrackAttribute) -> Option<FlowState> {
     })
 }
 
-pub(crate) fn flow(entry: &[ConntrackAttribute]) -> Option<Flow> {
+fn flow(entry: &[ConntrackAttribute]) -> Option<Flow> {
     use ConntrackAttribute::{CtaTupleOrig, CtaTupleReply};
     let [CtaTupleOrig(original), CtaTupleReply(reply), ..] = entry else { return None };
     let (protocol, client, destination) = parse(original)?;

@@ -112,8 +112,12 @@ impl Ipvs {
         self.absent.retain(|key| !desired.table.contains_key(key));
         self.try_timeouts(desired.timeouts);
         let there = self.client.services()?;
-        let is_other = |key: &Key| !desired.table.contains_key(key) && !desired.owned.contains(key);
-        let has_others = there.iter().any(|status| is_other(&key(status.service.id)));
+        let is_ours = |key| {
+            desired.table.contains_key(&key)
+                || desired.owned.contains(&key)
+                || handover::is_filler(key)
+        };
+        let has_others = !there.iter().all(|status| is_ours(key(status.service.id)));
         let before = self.read_of(there, |key| desired.table.contains_key(key))?;
         self.removals.sysctls = expiry::read();
         let ended = self.listing.take_result().map_or_else(Vec::new, |listed| {

@@ -2,15 +2,15 @@
 //! that, because a large table takes seconds to read, and a takeover must not wait for it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::ops::ControlFlow;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use leasehold_dataplane_core::service::{Ending, Flow, FlowState, Key};
-use leasehold_ipvs::{Connection, Kind, TcpState, connections};
-use leasehold_model::Protocol;
+use leasehold_dataplane_core::service::{Ending, Flow, Key};
 use tokio::sync::Notify;
+
+use crate::connection_tables::ConnectionTable;
 
 /// After this time, a server whose connections must end is removed with the clients found so far.
 const READ_WITHIN: Duration = Duration::from_secs(5);
@@ -49,8 +49,13 @@ impl Listing {
         let finished = self.finished.clone();
         let list = move || {
             let begun = Instant::now();
-            let mut flows = servers.keys().map(|(_, real)| (real.ip(), Vec::new())).collect();
-            if let Err(error) = read(&mut flows, begun + READ_WITHIN) {
+            let mut flows =
+                BTreeMap::from_iter(servers.keys().map(|(_, real)| (real.ip(), Vec::new())));
+            let read = ConnectionTable::Ipvs.read(READ_WITHIN, |flow| {
+                flows.entry(flow.translated.ip()).and_modify(|list| list.push(flow));
+                ControlFlow::Continue(())
+            });
+            if let Err(error) = read {
                 tracing::warn!(%error, "cannot list all IPVS connections, so some clients of a failed real server may hang");
                 // A missed TCP connection must not be taken for none.
                 servers.retain(|_, ending| *ending == Ending::Everything);
@@ -72,37 +77,5 @@ impl Listing {
         self.repeat_at =
             Some(Instant::now() + Duration::from_secs(1).max(listed.took * LISTING_SHARE));
         Some(listed)
-    }
-}
-
-/// Adds each connection to the list of its real server's host, if `flows` has such a list.
-fn read(flows: &mut BTreeMap<IpAddr, Vec<Flow>>, until: Instant) -> io::Result<()> {
-    for connection in connections()? {
-        let connection = connection?;
-        if let Some(list) = flows.get_mut(&connection.real.ip()) {
-            list.extend(flow(connection));
-        }
-        if Instant::now() > until {
-            return Err(io::Error::new(io::ErrorKind::TimedOut, "the table is too large"));
-        }
-    }
-    Ok(())
-}
-
-fn flow(Connection { kind, client, service, real, .. }: Connection) -> Option<Flow> {
-    let (protocol, state) = match kind {
-        Kind::Template(_) => return None,
-        Kind::Udp => (Protocol::Udp, FlowState::Established),
-        Kind::Tcp(state) => (Protocol::Tcp, tcp_state(state)),
-    };
-    Some(Flow { protocol, state, client, destination: service, translated: real })
-}
-
-fn tcp_state(state: TcpState) -> FlowState {
-    match state {
-        TcpState::SynSent | TcpState::SynReceived | TcpState::SynAck => FlowState::Opening,
-        TcpState::Established => FlowState::Established,
-        TcpState::FinWait | TcpState::CloseWait => FlowState::HalfClosed,
-        TcpState::TimeWait | TcpState::Close | TcpState::LastAck => FlowState::Closed,
     }
 }

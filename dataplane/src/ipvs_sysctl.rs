@@ -11,7 +11,7 @@ pub struct IpvsSysctl(Owned);
 
 impl IpvsSysctl {
     /// IPVS schedules a TCP connection whose beginning it has not seen. A shared VIP needs this,
-    /// since a router may send an open connection to another director.
+    /// since a router may send an open connection to another director. So does `mh` after a takeover.
     pub const SLOPPY_TCP: Self = Self(Owned::SloppyTcp);
     /// IPVS keeps the conntrack entries of its connections. Source NAT needs this, and so does NAT
     /// behind firewalld.

@@ -56,7 +56,7 @@ pub use error::DataplaneError;
 pub use ipvs_sysctl::IpvsSysctl;
 pub use kernel::{Kernel, Report, strip};
 pub use leasehold_dataplane_core::{
-    frame, handshakes, health as checker, open_connections, plan, realserver as real, service,
+    frame, handshakes, health as checker, plan, realserver as real, service,
 };
 pub use leasehold_fence::{Capability, MissingCapabilities};
 pub use netlink::Handle;

@@ -1,6 +1,7 @@
 //! Netlink requests to conntrack and nftables.
 
 use std::io;
+use std::ops::ControlFlow;
 
 use netlink_packet_core::{NLM_F_ACK, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
 use netlink_packet_netfilter::nftables::{GenAttribute, GenMessage, NfTablesMessage};
@@ -29,17 +30,18 @@ pub(crate) fn ask_nftables(ask: NfTablesMessage, flags: u16) -> io::Result<Vec<N
     request(&socket, NetfilterMessage::new(all_families, ask), flags, |reply| {
         // Another program's chain may have a name that is not UTF-8, and so can't be parsed.
         replies.extend(reply.ok());
-        Ok(())
+        Ok(ControlFlow::Continue(()))
     })?;
     Ok(replies)
 }
 
-/// Sends `message`, and passes each reply to `handle` until the kernel is done.
+/// Sends `message`, and passes each reply to `handle` until the kernel is done. If `handle` breaks
+/// off, the socket can't be used again.
 pub(crate) fn request(
     socket: &Socket,
     message: NetfilterMessage,
     flags: u16,
-    mut handle: impl FnMut(io::Result<NetfilterMessage>) -> io::Result<()>,
+    mut handle: impl FnMut(io::Result<NetfilterMessage>) -> io::Result<ControlFlow<()>>,
 ) -> io::Result<()> {
     let mut message = NetlinkMessage::from(message);
     message.header.flags = NLM_F_REQUEST | flags;
@@ -53,13 +55,16 @@ pub(crate) fn request(
         while let Some(length) = rest.first_chunk().map(|bytes| u32::from_ne_bytes(*bytes)) {
             let reply = NetlinkMessage::deserialize(rest);
             rest = rest.get(length.max(1) as usize..).unwrap_or_default();
-            match reply.map(|reply| reply.payload) {
+            let next = match reply.map(|reply| reply.payload) {
                 Ok(NetlinkPayload::InnerMessage(inner)) => handle(Ok(inner))?,
                 Ok(NetlinkPayload::Error(error)) if error.code.is_some() => {
                     return Err(error.to_io());
                 }
                 Ok(_) => return Ok(()),
                 Err(error) => handle(Err(io::Error::other(error)))?,
+            };
+            if next.is_break() {
+                return Ok(());
             }
         }
     }

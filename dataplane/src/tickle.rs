@@ -21,10 +21,13 @@ pub fn send(interface: &str, connections: &[ClientConnection]) -> io::Result<()>
     for connection in connections.iter().filter(|connection| !lookup.has(connection)) {
         let client = SocketAddr::new(connection.client, 0).into();
         let send = |tickle| socket.send_to(&connection.segment(tickle), &client);
-        // This host's conntrack would take an ACK for a connection in the opposite direction, and
-        // refuse the client's next SYN from that port. So there the ACK is only the last resort.
-        if send(Tickle::SynAck).is_err() || !is_tracking {
-            let _ = send(Tickle::Ack);
+        if is_tracking {
+            // This host's conntrack would take an ACK for a connection in the opposite direction, and
+            // refuse the client's next SYN from that port.
+            let _ = send(Tickle::SynAck).or_else(|_| send(Tickle::Ack));
+        } else {
+            // A client answers only the first, and Linux 5 answers only 1,000 SYN-ACKs a second.
+            let _ = [Tickle::Ack, Tickle::SynAck].map(send);
         }
     }
     Ok(())

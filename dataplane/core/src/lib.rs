@@ -8,7 +8,6 @@ mod fixture;
 pub mod frame;
 pub mod handshakes;
 pub mod health;
-pub mod open_connections;
 pub mod pace;
 pub mod plan;
 pub mod realserver;

@@ -62,6 +62,18 @@ fn even_the_newest_learn_of_a_move_a_crash_and_a_stop_through_firewalls() -> Res
 }
 
 #[test]
+fn a_client_that_answers_few_syn_acks_learns_of_all_its_connections() -> Result<()> {
+    let cluster = serving(3)?;
+    // Linux 5 answers 1,000 a second.
+    cluster.client.sysctl("net.ipv4.tcp_challenge_ack_limit", "1")?;
+    let holder = cluster.settled("web")?;
+    let waiting = Waiting::open(&cluster, holder, &[&cluster.client; 50])?;
+    Fault::Move.inject(&cluster, "web", holder)?;
+    waiting.assert_reset("a move");
+    Ok(())
+}
+
+#[test]
 fn they_learn_of_a_power_loss_even_if_the_network_follows_late() -> Result<()> {
     let cluster = serving(3)?;
     let holder = cluster.settled("web")?;

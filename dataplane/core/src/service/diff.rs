@@ -53,7 +53,7 @@ pub fn diff(
         let wanted = service.servers.iter().filter(|server| !is_removed(server.address));
         let Some(existing) = actual.get(key) else {
             ops.push(Op::Service(Put::New, *key, settings));
-            wanted.for_each(|server| add_to_new_service(*key, service, *server, &mut ops));
+            wanted.for_each(|server| add(*key, service, *server, &mut ops));
             continue;
         };
         if existing.settings != settings {
@@ -63,7 +63,7 @@ pub fn diff(
             is_removed(server.address)
                 || drains.is_over(*key, server.address, server.load, now, drain_for)
         };
-        servers(*key, wanted, &existing.servers, leaves, &mut ops);
+        servers(*key, service, wanted, &existing.servers, leaves, &mut ops);
     }
     drains.finish_pass();
     ops
@@ -76,9 +76,9 @@ fn with_fallback(settings: &Settings) -> Settings {
     settings
 }
 
-/// `mh` hashes by a server's last weight above 0. A new holder must hash as the former holder did.
-fn add_to_new_service(key: Key, service: &Service, server: Server, ops: &mut Vec<Op>) {
-    let quiescent = service.quiescent.get(&server.address);
+/// `mh` hashes by a server's last weight above 0, and every director must hash alike.
+fn add(key: Key, service: &Service, server: Server, ops: &mut Vec<Op>) {
+    let quiescent = service.quiescent.get(&server.address).filter(|server| server.usual_weight > 0);
     match quiescent.filter(|_| service.settings.scheduler == "mh") {
         Some(quiescent) => ops.extend([
             Op::Server(Put::New, key, Server { weight: quiescent.usual_weight, ..server }),
@@ -109,7 +109,7 @@ pub fn amend(desired: &Table, programmed: &Table) -> Option<Vec<Op>> {
             ExistingServer { address, forward: Some(forward), weight, upper, lower, load }
         };
         let there: Vec<_> = was.servers.iter().map(existing).collect();
-        servers(*key, service.servers.iter(), &there, |_| false, &mut ops);
+        servers(*key, service, service.servers.iter(), &there, |_| false, &mut ops);
     }
     Some(ops)
 }
@@ -124,6 +124,7 @@ fn may_have_removals(key: Key, service: &Service) -> bool {
 /// Additions precede removals, so that a service is never needlessly left without a real server.
 fn servers<'a>(
     key: Key,
+    service: &Service,
     wanted: impl Iterator<Item = &'a Server>,
     existing: &[ExistingServer],
     mut leaves: impl FnMut(&ExistingServer) -> bool,
@@ -133,7 +134,7 @@ fn servers<'a>(
         existing.iter().map(|server| (server.address, server)).collect();
     for server in wanted {
         match unwanted.remove(&server.address) {
-            None => ops.push(Op::Server(Put::New, key, *server)),
+            None => add(key, service, *server, ops),
             Some(is) if is.is(server) => {}
             Some(_) => ops.push(Op::Server(Put::Changed, key, *server)),
         }

@@ -1,11 +1,15 @@
 //! Relates the entries of conntrack, or of IPVS's table of connections, to the services.
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
-use leasehold_model::{Family, Protocol};
+use leasehold_model::{Family, PortSet, Protocol};
 
-use super::{Ending, Key, Service, Table};
+use super::{Ending, Key, Table};
 use crate::tickle::ClientConnection;
+
+/// How long a connection counts as open after its last packet, if it may be closed already.
+const QUIET_FOR: Duration = Duration::from_secs(10);
 
 /// A connection or UDP flow that the kernel tracks.
 #[derive(Clone, Copy, Debug)]
@@ -27,6 +31,10 @@ pub enum FlowState {
     Opening,
     Established,
     HalfClosed,
+    /// With DR and TUN, a director sees only the client's FIN.
+    MaybeClosed {
+        idle: Duration,
+    },
     Closed,
 }
 
@@ -59,11 +67,12 @@ impl Flow {
 
     /// Whether the flow may belong to the real server at `address` of this service. An entry does not
     /// show its firewall mark.
-    pub(super) fn is_of(&self, key: Key, service: &Service, address: SocketAddr) -> bool {
+    #[must_use]
+    pub fn is_of(&self, key: Key, port_set: Option<&PortSet>, address: SocketAddr) -> bool {
         let matches = |wanted: SocketAddr, is: SocketAddr| {
             wanted.ip() == is.ip() && [0, is.port()].contains(&wanted.port())
         };
-        match (key, &service.port_set) {
+        match (key, port_set) {
             (Key::Address { protocol, address: vip, port }, _) => {
                 protocol == self.protocol
                     && matches((vip, port).into(), self.destination)
@@ -72,11 +81,21 @@ impl Flow {
             (Key::Fwmark { .. }, ports) => {
                 // With persistence, such a flow keeps its port, whichever port the real server has.
                 address.ip() == self.translated.ip()
-                    && ports
-                        .as_ref()
-                        .is_none_or(|set| set.contains(self.protocol, self.destination))
+                    && ports.is_none_or(|set| set.contains(self.protocol, self.destination))
             }
         }
+    }
+
+    /// Whether this is a TCP connection that can still carry data. The kernel's own count of active
+    /// connections leaves out the half-closed connections.
+    #[must_use]
+    pub fn is_open_connection(&self) -> bool {
+        self.protocol == Protocol::Tcp
+            && match self.state {
+                FlowState::Established | FlowState::HalfClosed => true,
+                FlowState::MaybeClosed { idle } => idle < QUIET_FOR,
+                FlowState::Unanswered | FlowState::Opening | FlowState::Closed => false,
+            }
     }
 
     /// The flow as a TCP connection whose client may be waiting for the real server.
@@ -102,5 +121,46 @@ impl Flow {
             Ending::UdpFlows => is_udp,
             Ending::Everything => true,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::at;
+
+    fn flow(destination: &str, translated: &str, state: FlowState) -> Flow {
+        Flow {
+            protocol: Protocol::Tcp,
+            state,
+            client: at("10.0.2.1:40000"),
+            destination: at(destination),
+            translated: at(translated),
+        }
+    }
+
+    #[test]
+    fn a_half_closed_connection_is_open() {
+        use FlowState::{Established, HalfClosed, MaybeClosed, Opening};
+        let idle = |seconds| MaybeClosed { idle: Duration::from_secs(seconds) };
+        let found = [Established, HalfClosed, idle(9), idle(10), Opening]
+            .map(|state| flow("10.0.0.1:80", "10.0.1.1:8080", state).is_open_connection());
+        assert_eq!(found, [true, true, true, false, false]);
+    }
+
+    #[test]
+    fn a_flow_belongs_to_one_service_and_one_real_server() {
+        let key = "-t 10.0.0.1:80".parse().unwrap();
+        let found = [
+            ("10.0.0.1:80", "10.0.1.1:8080"),
+            ("10.0.0.1:443", "10.0.1.1:8080"),
+            ("10.0.0.1:80", "10.0.1.1:8081"),
+            ("10.0.0.1:80", "10.0.1.2:8080"),
+        ]
+        .map(|(destination, translated)| {
+            let flow = flow(destination, translated, FlowState::Established);
+            flow.is_of(key, None, at("10.0.1.1:8080"))
+        });
+        assert_eq!(found, [true, false, false, false]);
     }
 }

@@ -14,6 +14,7 @@ mod port_lookups;
 mod refusals;
 mod removals;
 mod replies;
+mod sloppy_tcp;
 mod sync;
 
 #[cfg(test)]
@@ -38,6 +39,7 @@ pub use packet_rules::PacketRules;
 pub use refusals::refusal_chains;
 pub use removals::{Expiry, Removals};
 pub use replies::ReplyMonitor;
+pub use sloppy_tcp::SloppyTcpWindow;
 pub use sync::{Copies, LastSync, Sync, SyncPace, sync};
 
 /// The key by which the kernel identifies a service.

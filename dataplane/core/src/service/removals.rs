@@ -118,7 +118,9 @@ impl Removals {
             let Some(service) = table.get(&key) else { continue };
             let Some(server) = service.quiescent.get(&address) else { continue };
             let of_host = flows.get(&address.ip()).into_iter().flatten();
-            let own = Vec::from_iter(of_host.filter(|flow| flow.is_of(key, service, address)));
+            let own = Vec::from_iter(
+                of_host.filter(|flow| flow.is_of(key, service.port_set.as_ref(), address)),
+            );
             let has_client = own.iter().any(|flow| flow.waiting_client().is_some());
             let has_udp = own.iter().any(|flow| flow.protocol == Protocol::Udp);
             let is_removed = match server.ending {
@@ -143,6 +145,6 @@ fn depends_on_order(service: &Service) -> bool {
     service.settings.scheduler == "sh"
 }
 
-fn has_tcp(key: Key, service: &Service) -> bool {
+pub(super) fn has_tcp(key: Key, service: &Service) -> bool {
     key.protocols(service.port_set.as_ref()).contains(&Protocol::Tcp)
 }

@@ -35,7 +35,7 @@ pub(super) struct Channels {
     pub(super) desired: Latest<Desired>,
     /// lease → all: the open leases and their deadlines.
     pub(super) open: Latest<OpenLeases>,
-    /// services → kernel: the serial number of the last `desired` whose services are in the kernel.
+    /// services → kernel, tickles: the serial number of the last `desired` whose services are in the kernel.
     pub(super) services_ready: Latest<u64>,
     /// connectivity → kernel: the VIPs that no other cluster serves.
     pub(super) clearance: Latest<Clearance>,

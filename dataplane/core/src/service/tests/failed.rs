@@ -228,6 +228,19 @@ fn a_new_holder_adds_a_failed_server_of_mh_with_its_weight_first() {
 }
 
 #[test]
+fn an_existing_mh_service_gets_a_failed_server_with_its_weight_first() {
+    let table = failing(VirtualServer { lb_algo: Scheduler::Mh, ..pool() }, Fault::Down);
+    let mut before = table.clone();
+    before.values_mut().for_each(|service| {
+        service.servers.retain(|server| server.weight > 0);
+        service.quiescent.clear();
+    });
+    let ops = crate::service::amend(&table, &before).expect("only a real server is added");
+    assert!(matches!(ops[0], Op::Server(Put::New, _, server) if server.weight == 1));
+    assert!(matches!(ops[1], Op::Server(Put::Changed, _, server) if server.weight == 0));
+}
+
+#[test]
 fn nftables_deletes_only_the_entries_that_must_find_another_server() {
     let flows = [
         flow(Protocol::Tcp, FlowState::Unanswered),

@@ -6,6 +6,7 @@ mod failed;
 mod host_sysctl;
 mod nft;
 mod refusals;
+mod sloppy_tcp;
 mod sync;
 mod wanted;
 

@@ -1,18 +1,18 @@
 //! Starts the threads that only a director has.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use leasehold_dataplane::fence::Fence;
 use leasehold_dataplane::tickle::ClientConnection;
-use leasehold_model::NodeId;
 use leasehold_node_core::host::tickles::ByVip;
 use tokio::sync::mpsc;
 
 use super::Daemon;
 use crate::director::health::summary;
 use crate::director::services::VirtualServers;
-use crate::director::tickles::exchange::ListSender;
+use crate::director::tickles::balanced::{self, FromServices, Scanner};
+use crate::director::tickles::exchange::ReceivedLists;
 use crate::director::{
     after_fork, cloud, connectivity, handover, health, kernel, migration, notify, services,
     tickles, tracking, vrrp,
@@ -30,7 +30,7 @@ impl Daemon {
         &self,
         fence: Option<Fence>,
         data_dir: PathBuf,
-        received_lists: mpsc::Receiver<(NodeId, ByVip)>,
+        received_lists: ReceivedLists,
     ) -> anyhow::Result<Vec<(&'static str, Thread)>> {
         let Self { channels, settings, .. } = self;
         let (reannounce, lower_adverts) = (mpsc::channel(ADVERTS), mpsc::channel(ADVERTS));
@@ -42,7 +42,8 @@ impl Daemon {
         self.start_migration()?;
         let stranded = mpsc::channel(tickles::QUEUED_LISTS);
         let ended = mpsc::channel(tickles::QUEUED_LISTS);
-        let tickles = self.start_tickles(data_dir.clone(), stranded.1, ended.1, received_lists)?;
+        let [tickles, balanced_lists] =
+            self.start_tickles(&data_dir, stranded.1, ended.1, received_lists)?;
         self.start_cloud(data_dir)?;
         self.start_checks(server_changes.0)?;
         let services = self.start_services(ended.0)?;
@@ -85,6 +86,7 @@ impl Daemon {
             ("vrrp", vrrp),
             ("services", services),
             ("tickles", tickles),
+            ("balanced-lists", balanced_lists),
             ("notify", notify),
         ])
     }
@@ -124,25 +126,31 @@ impl Daemon {
         thread::spawn("kernel", move || kernel::run(inputs))
     }
 
+    /// Returns the threads for local and for balanced connections.
     fn start_tickles(
         &self,
-        data_dir: PathBuf,
+        data_dir: &Path,
         stranded: mpsc::Receiver<ByVip>,
         ended: mpsc::Receiver<Vec<ClientConnection>>,
-        received: mpsc::Receiver<(NodeId, ByVip)>,
-    ) -> anyhow::Result<Thread> {
-        let inputs = tickles::Inputs {
-            node: self.settings.node,
-            data_dir,
-            state: self.raft.state(),
-            desired: self.channels.desired.reader(),
-            holding: self.channels.holding(),
-            stranded,
-            ended,
-            received,
-            sender: ListSender::new(self.raft.clone(), self.dialer.clone()),
-        };
-        thread::spawn("tickles", move || tickles::run(inputs))
+        received: ReceivedLists,
+    ) -> anyhow::Result<[Thread; 2]> {
+        let [for_local, for_balanced] =
+            [received.local, received.balanced].map(|received| tickles::Inputs {
+                raft: self.raft.clone(),
+                dialer: self.dialer.clone(),
+                data_dir: data_dir.to_owned(),
+                desired: self.channels.desired.reader(),
+                holding: self.channels.holding(),
+                received,
+            });
+        let services = FromServices { ready: self.channels.services_ready.reader(), ended };
+        let scanner = Scanner::spawn()?;
+        Ok([
+            thread::spawn("tickles", move || tickles::local::run(for_local, stranded))?,
+            thread::spawn("balanced-lists", move || {
+                balanced::run(for_balanced, services, scanner)
+            })?,
+        ])
     }
 
     fn start_arbiter(&self, data_dir: PathBuf) -> anyhow::Result<()> {

@@ -10,8 +10,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use leasehold_dataplane::fence::{Fence, Gate};
 use leasehold_dataplane::pace::Pace;
-use leasehold_model::{MemberReport, NodeId, Role};
-use leasehold_node_core::host::tickles::ByVip;
+use leasehold_model::{MemberReport, Role};
 use leasehold_node_core::lease::member::{self, Fencing};
 use leasehold_node_lease::holding::{self, Order};
 use leasehold_node_lease::{
@@ -48,7 +47,7 @@ use crate::api::timing::change::tune;
 use crate::api::{http, metrics};
 use crate::director::guard::pipe::GuardPipe;
 use crate::director::tickles::exchange::ListReceiver;
-use crate::director::{guard, lease, own_real_servers, tickles};
+use crate::director::{guard, lease, own_real_servers};
 use crate::member::datagrams::Sockets;
 use crate::member::delivery::Delivery;
 use crate::member::dial::Dialer;
@@ -89,7 +88,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     start_membership(&raft, &settings, &dialer, operators);
 
     let (orders, orders_reader) = mpsc::channel(ORDERS);
-    let (received_lists, lists_reader) = mpsc::channel(tickles::QUEUED_LISTS);
+    let (list_receiver, received_lists) = ListReceiver::new(raft.state());
     let (channels, report) = (Channels::default(), ReportSender::new(parts.first_report));
     tokio::spawn(own_real_servers::record(raft.clone(), report.subscribe()));
     let daemon = Daemon {
@@ -104,7 +103,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         outages: saved_outages::restore(directory.path(), (settings.node, settings.incarnation)),
         delivery: Delivery::new(report.clone()),
         orders,
-        received_lists,
+        list_receiver,
         settings,
         timing,
         raft: raft.clone(),
@@ -124,7 +123,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     let (to_voters, voter) = daemon.to_voters(&address);
     let lease = daemon.start_lease(parts.fencing, gate, pipe, orders_reader, to_voters)?;
     let threads = match daemon.settings.role {
-        Role::Director => daemon.start_director(fence, guarded.data_dir, lists_reader)?,
+        Role::Director => daemon.start_director(fence, guarded.data_dir, received_lists)?,
         Role::Witness => Vec::new(),
     };
     let (control, ending) =
@@ -192,7 +191,7 @@ struct Daemon {
     own_report: watch::Receiver<MemberReport>,
     state: Paced<Arc<State>>,
     orders: mpsc::Sender<Order>,
-    received_lists: mpsc::Sender<(NodeId, ByVip)>,
+    list_receiver: ListReceiver,
     reporter: Reporter,
     outages: Outages,
     delivery: Delivery,
@@ -462,7 +461,7 @@ impl Daemon {
                 voter,
                 outages: self.outages.clone(),
             },
-            lists: ListReceiver { state: raft.state(), received: self.received_lists.clone() },
+            lists: self.list_receiver.clone(),
             admission: AdmissionService {
                 raft: raft.clone(),
                 dialer: dialer.clone(),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use futures::FutureExt;
 use leasehold_model::NodeId;
+use leasehold_node_core::host::tickles::ConnectionKind;
 use leasehold_node_lease::lease_name;
 use leasehold_proto::peer::DaemonDiedRequest;
 use leasehold_proto::peer::lease_client::LeaseClient;
@@ -17,7 +18,7 @@ use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
 use super::message::Cleanup;
-use crate::director::tickles;
+use crate::director::tickles::exchange::{list_open, send_once};
 use crate::member::dial::{Dialer, read_sources};
 
 /// The time limit for notifying the peers. By then the cluster has detected the failure anyway.
@@ -32,7 +33,7 @@ fn handshake_limit(hung_after: Duration) -> Duration {
 pub(super) type PeerResults = Vec<(String, anyhow::Result<()>)>;
 
 /// Calls all peers in parallel. If the daemon was the leader, the first peer reached is asked to
-/// stand for election at once, which saves the election timeout. The directors then get the list of
+/// stand for election at once, which saves the election timeout. The directors then get the lists of
 /// this host's connections, so that the next holder can tickle the newest ones too.
 pub(super) async fn notify_peers(identity: Identity, cleanup: &Cleanup) -> PeerResults {
     // Don't use a VIP as the source address: the VIPs are still bound, but the fence drops their
@@ -44,8 +45,16 @@ pub(super) async fn notify_peers(identity: Identity, cleanup: &Cleanup) -> PeerR
     let mut calls = JoinSet::new();
     // True once a peer was asked to stand for election, or if no election is needed.
     let asked = Arc::new(AtomicBool::new(!cleanup.cluster.leading));
-    let lists = tickles::exchange::list_open(cleanup.vips.clone()).shared();
-    for (node, Peer { name, address }) in cleanup.cluster.peers.iter().cloned() {
+    let cluster = &cleanup.cluster;
+    // A list is made when it is first awaited, which is after a release.
+    let lists = [
+        (ConnectionKind::Local, &cluster.list_recipients),
+        (ConnectionKind::Balanced, &cluster.balanced_recipients),
+    ]
+    .map(|(kind, to)| {
+        (kind, to, list_open(kind, cluster.dataplane, cleanup.vips.clone()).shared())
+    });
+    for (node, Peer { name, address }) in cluster.peers.iter().cloned() {
         let request = DaemonDiedRequest {
             node: dialer.identity.node().0,
             released: cleanup.held.clone().into_iter().map(lease_name).collect(),
@@ -53,12 +62,15 @@ pub(super) async fn notify_peers(identity: Identity, cleanup: &Cleanup) -> PeerR
             stand_for_election: false,
         };
         let call = notify_peer(dialer.clone(), node, address, handshake, request, asked.clone());
-        let is_recipient = cleanup.cluster.list_recipients.contains(&node);
-        let lists = (is_recipient && !cleanup.held.is_empty()).then(|| lists.clone());
+        let lists =
+            lists.iter().filter(|(_, to, _)| to.contains(&node) && !cleanup.held.is_empty());
+        let lists = Vec::from_iter(lists.map(|(kind, _, list)| (*kind, list.clone())));
         calls.spawn(async move {
             let notified = call.await;
-            if let (Ok(channel), Some(lists)) = (&notified, lists) {
-                tickles::exchange::send_once(into_transport(channel.clone()), lists.await).await;
+            if let Ok(channel) = &notified {
+                for (kind, list) in lists {
+                    send_once(kind, into_transport(channel.clone()), list.await).await;
+                }
             }
             (name, notified.map(drop))
         });

@@ -9,6 +9,7 @@ mod packet_rules;
 mod periodic;
 pub(crate) mod preflight;
 mod service_probe;
+mod sysctls;
 mod virtual_servers;
 
 use std::collections::BTreeMap;

@@ -25,6 +25,8 @@ use tokio::sync::{mpsc, watch};
 
 use super::forwarding::Forwarding;
 use super::packet_rules::Rules;
+use super::sysctls::{Needs, Sysctls};
+use crate::support::wake;
 
 /// The loads of the real servers when the kernel was last read.
 pub(crate) type Loads = Arc<service::Loads>;
@@ -45,12 +47,11 @@ pub(crate) struct VirtualServers {
     logged_failures: BTreeMap<Key, String>,
     logged_global_error: Option<String>,
     logged_sysctl_warnings: Vec<String>,
-    /// The sysctls that the services in `table` need.
-    sysctls: Vec<IpvsSysctl>,
+    sysctls: Sysctls,
     rules: Rules,
     refusals: RefusalTable,
     swallowed_syns: SwallowedSyns,
-    /// To the tickles thread: the connections that were ended.
+    /// To the balanced-lists thread: the connections that were ended.
     ended: mpsc::Sender<Vec<ClientConnection>>,
     /// Groups that can't be served in full.
     failures: ServiceFailures,
@@ -77,7 +78,7 @@ impl VirtualServers {
             logged_failures: BTreeMap::new(),
             logged_global_error: None,
             logged_sysctl_warnings: Vec::new(),
-            sysctls: Vec::new(),
+            sysctls: Sysctls::default(),
             rules: Rules::default(),
             refusals: RefusalTable::default(),
             swallowed_syns: SwallowedSyns::default(),
@@ -228,8 +229,7 @@ impl VirtualServers {
         match pass.or_else(|_| self.pass(config, &open, sync.as_ref())) {
             Ok(PassResult { mut failures, sync_error: unsynced, loads, ended, has_others }) => {
                 self.tell_clients(ended);
-                self.switch_sysctls_on(desired, &mut failures);
-                self.pass_firewalld(config, has_others);
+                self.switch_sysctls_on(desired, has_others, &mut failures);
                 sync_pace::reconcile(sync.is_some(), &mut self.journal);
                 self.loads.send_replace(Arc::new(loads));
                 // A sync daemon that could not be stopped stays in the journal.
@@ -287,11 +287,13 @@ impl VirtualServers {
         Ok(result)
     }
 
-    /// Waits until the balancer needs a [`put`](Self::put) to end connections.
+    /// Waits until the balancer needs a [`put`](Self::put) to end connections, or to switch a sysctl
+    /// off.
     pub(crate) async fn needs_pass(&self) {
-        match &self.balancer {
-            Some((_, balancer)) => balancer.needs_pass().await,
-            None => std::future::pending().await,
+        let Some((_, balancer)) = &self.balancer else { return std::future::pending().await };
+        tokio::select! {
+            () = balancer.needs_pass() => {}
+            () = wake::at_boot(self.sysctls.poll_timeout()) => {}
         }
     }
 
@@ -310,50 +312,28 @@ impl VirtualServers {
     /// Helps repeated SYNs to another real server. Call it after the services are programmed.
     pub(crate) fn redirect_syns(&mut self) {
         self.refusals.reconcile(&self.table, &mut self.journal);
-        let is_tracked = self.sysctls.contains(&IpvsSysctl::CONNTRACK);
+        let is_tracked = self.sysctls.needs(IpvsSysctl::CONNTRACK);
         let tracked = if is_tracked { &self.table } else { &Table::new() };
         self.swallowed_syns.reconcile(tracked);
     }
 
-    /// A service fails if a sysctl that its group needs can't be set.
-    fn switch_sysctls_on(&mut self, Desired { state, .. }: &Desired, failures: &mut Failures) {
-        let shares: BTreeSet<_> =
-            state.shares.values().flat_map(BTreeMap::values).copied().collect();
+    fn switch_sysctls_on(&mut self, desired: &Desired, has_others: bool, failures: &mut Failures) {
         let is_ipvs = self.is_ipvs();
-        let source_nat = self.rules.source_nat_groups(state).filter(|_| is_ipvs).collect();
-        self.sysctls.clear();
-        for (sysctl, groups) in
-            [(IpvsSysctl::SLOPPY_TCP, shares), (IpvsSysctl::CONNTRACK, source_nat)]
-        {
-            let mut services =
-                self.table.iter().filter(|(_, service)| groups.contains(&service.group)).peekable();
-            if services.peek().is_none() {
-                continue;
-            }
-            self.sysctls.push(sysctl);
-            if let Err(error) = sysctl.switch_on(&mut self.journal) {
-                for (key, _) in services {
-                    failures.entry(*key).or_insert_with(|| error.to_string());
-                }
-            }
-        }
+        let source_nat_groups = self.rules.source_nat_groups(&desired.state);
+        let needs = Needs {
+            desired,
+            table: &self.table,
+            source_nat_groups: source_nat_groups.filter(|_| is_ipvs).collect(),
+            is_behind_firewalld: is_ipvs
+                && !self.table.is_empty()
+                && self.forwarding.needs_conntrack(&desired.state.config, has_others),
+            has_others,
+        };
+        self.sysctls.switch_on(needs, &mut self.journal, failures);
     }
 
     fn is_ipvs(&self) -> bool {
         matches!(self.balancer, Some((_, Balancer::Ipvs(_))))
-    }
-
-    /// No service fails without this sysctl, because the operator's own rules may pass the replies.
-    fn pass_firewalld(&mut self, config: &Config, has_others: bool) {
-        if self.is_ipvs()
-            && !self.table.is_empty()
-            && self.forwarding.needs_conntrack(config, has_others)
-        {
-            self.sysctls.push(IpvsSysctl::CONNTRACK);
-            if let Err(error) = IpvsSysctl::CONNTRACK.switch_on(&mut self.journal) {
-                tracing::debug!(%error, "firewalld may drop the replies of NAT real servers");
-            }
-        }
     }
 
     /// Logs an error that affects all services, once.
@@ -401,9 +381,9 @@ impl VirtualServers {
             }
         };
         if self.table.is_empty() {
-            self.sysctls.clear();
+            self.sysctls = Sysctls::default();
         }
-        IpvsSysctl::restore(&self.sysctls, &mut self.journal);
+        self.sysctls.restore(&mut self.journal);
         let noted = self.table.keys().chain(left.keys()).copied().collect();
         if let Err(error) = self.journal.write(noted) {
             tracing::debug!(%error, "can't update the list of virtual servers on disk");

@@ -5,11 +5,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold_dataplane::connection_tables::ConnectionTable;
 use leasehold_dataplane::connections;
 use leasehold_dataplane::tickle::{ClientConnection, decode, encode};
-use leasehold_model::{NodeId, Role};
+use leasehold_model::{Dataplane, NodeId, Role};
 use leasehold_node_core::host::tickles::{
-    ByVip, CONNECTIONS_MAX, Tickles, Version, by_vip, recipients,
+    ByVip, CONNECTIONS_MAX, ConnectionKind, Tickles, Version, by_vip,
 };
 use leasehold_node_lease::calling_node;
 use leasehold_proto::peer::tickles_client::TicklesClient;
@@ -27,8 +28,12 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a daemon that stops, or its guard, waits for its last lists to arrive.
 const LAST_CALL_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// How long they wait for their last scan of the balanced connections.
+pub(super) const LAST_SCAN_WITHIN: Duration = Duration::from_millis(500);
+
 /// Sends each other director the lists that it lacks, with one call at a time.
-pub(crate) struct ListSender {
+pub(super) struct ListSender {
+    kind: ConnectionKind,
     raft: RaftNode,
     connections: Connections,
     /// What each director has, and which of its incarnations has it.
@@ -39,17 +44,17 @@ pub(crate) struct ListSender {
 }
 
 impl ListSender {
-    pub(crate) fn new(raft: RaftNode, channels: Arc<dyn Channels>) -> Self {
+    pub(super) fn new(kind: ConnectionKind, raft: RaftNode, channels: Arc<dyn Channels>) -> Self {
         let connections = Connections::new(channels, |endpoint, connects_within| {
             tuned(endpoint, KEEPALIVE_TIMEOUT.max(connects_within)).connect_timeout(connects_within)
         });
         let (delivered, in_flight, calls) = Default::default();
-        Self { raft, connections, delivered, in_flight, calls }
+        Self { kind, raft, connections, delivered, in_flight, calls }
     }
 
     pub(super) fn send_changes(&mut self, tickles: &Tickles) {
         let state = self.raft.state().borrow().clone();
-        for (node, member) in recipients(&state, self.raft.node()) {
+        for (node, member) in self.kind.recipients(&state, self.raft.node()) {
             if self.in_flight.contains_key(&node) {
                 continue;
             }
@@ -63,7 +68,8 @@ impl ListSender {
                     self.connections.to(node, &member.address, self.raft.connection_timeout())
             {
                 self.in_flight.insert(node, (member.incarnation, tickles.version()));
-                self.calls.spawn(async move { (node, store(transport, message).await) });
+                let call = store(self.kind, transport, message);
+                self.calls.spawn(async move { (node, call.await) });
             }
         }
     }
@@ -94,19 +100,34 @@ impl ListSender {
     }
 }
 
-/// For the guard: the connections that this host has on `vips`.
-pub(crate) async fn list_open(vips: BTreeSet<IpAddr>) -> ConnectionLists {
+/// For the guard: the connections that this host has on `vips`. After a failure there is no list, so
+/// the other directors keep the lists that they have.
+pub(crate) async fn list_open(
+    kind: ConnectionKind,
+    dataplane: Dataplane,
+    vips: BTreeSet<IpAddr>,
+) -> ConnectionLists {
     let list = move || {
-        let lists = by_vip(connections::with_clients(&vips, CONNECTIONS_MAX).unwrap_or_default());
+        let found = match kind {
+            ConnectionKind::Local => connections::with_clients(&vips, CONNECTIONS_MAX).ok(),
+            ConnectionKind::Balanced => ConnectionTable::of(dataplane)
+                .clients(&vips, CONNECTIONS_MAX, LAST_SCAN_WITHIN)
+                .ok(),
+        };
+        let lists = by_vip(found.unwrap_or_default());
         message(lists.iter().map(|(vip, connections)| (*vip, connections.as_slice())))
     };
     tokio::task::spawn_blocking(list).await.unwrap_or_default()
 }
 
-/// For the guard. If this fails, the daemon's next start sends the lists.
-pub(crate) async fn send_once(transport: Transport, message: ConnectionLists) {
+/// For the guard. If this fails, the other directors have the lists of the last scan.
+pub(crate) async fn send_once(
+    kind: ConnectionKind,
+    transport: Transport,
+    message: ConnectionLists,
+) {
     if !message.lists.is_empty() {
-        let _ = tokio::time::timeout(LAST_CALL_TIMEOUT, store(transport, message)).await;
+        let _ = tokio::time::timeout(LAST_CALL_TIMEOUT, store(kind, transport, message)).await;
     }
 }
 
@@ -118,25 +139,56 @@ fn message<'a>(lists: impl Iterator<Item = (IpAddr, &'a [ClientConnection])>) ->
     ConnectionLists { lists: lists.collect() }
 }
 
-async fn store(transport: Transport, message: ConnectionLists) -> bool {
-    let stored = TicklesClient::new(transport).store(message).await;
+async fn store(kind: ConnectionKind, transport: Transport, message: ConnectionLists) -> bool {
+    let mut client = TicklesClient::new(transport);
+    let stored = match kind {
+        ConnectionKind::Local => client.store(message).await,
+        ConnectionKind::Balanced => client.store_balanced(message).await,
+    };
     stored
         .inspect_err(|error| tracing::debug!(%error, "could not send lists of connections"))
         .is_ok()
 }
 
-/// Passes the other directors' lists to the tickles thread.
+/// Passes the other directors' lists to the thread for their kind.
+#[derive(Clone)]
 pub(crate) struct ListReceiver {
-    pub(crate) state: watch::Receiver<Arc<State>>,
-    pub(crate) received: mpsc::Sender<(NodeId, ByVip)>,
+    state: watch::Receiver<Arc<State>>,
+    local: mpsc::Sender<(NodeId, ByVip)>,
+    balanced: mpsc::Sender<(NodeId, ByVip)>,
 }
+
+/// The other ends of a [`ListReceiver`]'s queues.
+pub(crate) struct ReceivedLists {
+    pub(crate) local: mpsc::Receiver<(NodeId, ByVip)>,
+    pub(crate) balanced: mpsc::Receiver<(NodeId, ByVip)>,
+}
+
+type Stored = tonic::Result<Response<StoreResponse>>;
 
 #[tonic::async_trait]
 impl tickles_server::Tickles for ListReceiver {
-    async fn store(
+    async fn store(&self, request: Request<ConnectionLists>) -> Stored {
+        self.pass_on(request, &self.local)
+    }
+
+    async fn store_balanced(&self, request: Request<ConnectionLists>) -> Stored {
+        self.pass_on(request, &self.balanced)
+    }
+}
+
+impl ListReceiver {
+    pub(crate) fn new(state: watch::Receiver<Arc<State>>) -> (Self, ReceivedLists) {
+        let (to_local, local) = mpsc::channel(super::QUEUED_LISTS);
+        let (to_balanced, balanced) = mpsc::channel(super::QUEUED_LISTS);
+        (Self { state, local: to_local, balanced: to_balanced }, ReceivedLists { local, balanced })
+    }
+
+    fn pass_on(
         &self,
         request: Request<ConnectionLists>,
-    ) -> tonic::Result<Response<StoreResponse>> {
+        queue: &mpsc::Sender<(NodeId, ByVip)>,
+    ) -> Stored {
         let owner = calling_node(request.extensions())?;
         let role = self.state.borrow().members.get(&owner).map(|member| member.role);
         if role != Some(Role::Director) {
@@ -148,7 +200,7 @@ impl tickles_server::Tickles for ListReceiver {
                 vip.parse().map_err(|_| Status::invalid_argument("a VIP is not an address"))?;
             lists.insert(vip, decode(vip, &connections).collect());
         }
-        let queued = self.received.try_send((owner, lists));
+        let queued = queue.try_send((owner, lists));
         queued.map_err(|_| Status::unavailable("this member takes no lists now"))?;
         Ok(Response::new(StoreResponse {}))
     }

@@ -1,21 +1,26 @@
-//! The tickles thread: lists this host's connections, sends the lists to the other directors, and
-//! tickles the clients of the former holder and of dead real servers, as [`Tickles`] decides. No
-//! takeover waits for it.
+//! The two threads that list connections, send the lists to the other directors, and tickle clients,
+//! as [`Tickles`] decides. No takeover waits for them.
+//!
+//! [`local`] handles the connections that end on this host, and [`balanced`] those that it forwards.
+//! This module has what they share.
 
+pub(crate) mod balanced;
 pub(crate) mod exchange;
+pub(crate) mod local;
 mod saved;
 
-use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
-use leasehold_dataplane::{connections, tickle};
-use leasehold_model::NodeId;
-use leasehold_node_core::host::tickles::{ByVip, CONNECTIONS_MAX, Scans, Tickles, Version, by_vip};
+use leasehold_dataplane::tickle;
+use leasehold_model::{BootNanos, NodeId};
+use leasehold_node_core::host::tickles::{ByVip, ConnectionKind, Tickles, Version};
 use leasehold_node_core::lease::member::Desired;
+use leasehold_raft::network::Channels;
+use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::State;
 use nix::time::{ClockId, clock_gettime};
 use tokio::sync::{mpsc, watch};
@@ -27,136 +32,107 @@ use exchange::ListSender;
 /// How often a scan may be due, and a list that did not arrive is sent again.
 const TICK: Duration = Duration::from_secs(1);
 
-/// The capacity of the queues that bring lists to this thread.
+/// The capacity of the queues that bring lists to these threads.
 pub(crate) const QUEUED_LISTS: usize = 8;
 
 pub(crate) struct Inputs {
-    pub(crate) node: NodeId,
+    pub(crate) raft: RaftNode,
+    pub(crate) dialer: Arc<dyn Channels>,
     pub(crate) data_dir: PathBuf,
-    pub(crate) state: watch::Receiver<Arc<State>>,
     pub(crate) desired: watch::Receiver<Desired>,
     pub(crate) holding: Holding,
-    /// From the kernel thread: the connections of VIPs that have left.
-    pub(crate) stranded: mpsc::Receiver<ByVip>,
-    /// From the services thread: the connections that it has ended.
-    pub(crate) ended: mpsc::Receiver<Vec<tickle::ClientConnection>>,
     /// The lists of other directors.
     pub(crate) received: mpsc::Receiver<(NodeId, ByVip)>,
-    pub(crate) sender: ListSender,
 }
 
-struct TicklesThread {
+/// What [`Tickler::handle_next`] has handled.
+enum Handled {
+    /// This director has bound or unbound VIPs.
+    Leases,
+    Tick,
+    Other,
+}
+
+/// Does all but the scans, for one kind of connection.
+struct Tickler {
+    kind: ConnectionKind,
     inputs: Inputs,
+    state: watch::Receiver<Arc<State>>,
+    sender: ListSender,
     tickles: Tickles,
-    scans: Scans,
-    has_warned: bool,
+    next_tick: BootNanos,
 }
 
-/// Runs until the kernel thread ends.
-pub(crate) async fn run(inputs: Inputs) {
-    priority::lower_thread();
-    let mut tickles = Tickles::new(inputs.node);
-    tickles.handle_stranded(saved::take(&inputs.data_dir), boot_now());
-    let mut thread = TicklesThread { inputs, tickles, scans: Scans::default(), has_warned: false };
-    thread.run().await;
-    thread.stop().await;
-}
+impl Tickler {
+    fn start(kind: ConnectionKind, inputs: Inputs) -> Self {
+        priority::lower_thread();
+        let mut tickles = Tickles::new(kind, inputs.raft.node());
+        tickles.handle_stranded(saved::take(kind, &inputs.data_dir), boot_now());
+        let mut tickler = Self {
+            kind,
+            state: inputs.raft.state(),
+            sender: ListSender::new(kind, inputs.raft.clone(), inputs.dialer.clone()),
+            inputs,
+            tickles,
+            next_tick: boot_now(),
+        };
+        tickler.update_leases();
+        tickler
+    }
 
-impl TicklesThread {
-    async fn run(&mut self) {
-        let mut next_tick = boot_now();
-        self.update_leases();
-        loop {
-            tokio::select! {
-                biased;
-                Ok(()) = self.inputs.holding.taken.changed() => {
-                    self.update_leases();
-                    self.scans.handle_takeover();
-                }
-                stranded = self.inputs.stranded.recv() => {
-                    let Some(stranded) = stranded else { return };
-                    self.update_leases();
-                    self.tickles.handle_stranded(stranded, boot_now());
-                    self.inputs.sender.send_changes(&self.tickles);
-                }
-                Some(ended) = self.inputs.ended.recv() => self.tickles.handle_ended(ended, boot_now()),
-                Some((owner, lists)) = self.inputs.received.recv() => {
-                    self.follow_log();
-                    self.tickles.handle_received(owner, lists, boot_now());
-                }
-                Some(has_arrived) = self.inputs.sender.call_ended() => {
-                    if has_arrived {
-                        self.inputs.sender.send_changes(&self.tickles);
-                    }
-                }
-                () = wake::at_boot(Some(next_tick)) => {
-                    self.handle_tick();
-                    next_tick = boot_now().next_multiple_of(TICK);
-                }
-                () = wake::at_boot(self.tickles.poll_timeout()) => self.tickle_due(),
+    /// Waits for an event, and handles it. Cancelling this loses nothing.
+    async fn handle_next(&mut self, may_tickle: bool) -> Handled {
+        let awaits_release =
+            self.kind == ConnectionKind::Balanced && !self.tickles.departed().is_empty();
+        tokio::select! {
+            biased;
+            Ok(()) = self.inputs.holding.taken.changed() => {
+                self.update_leases();
+                return Handled::Leases;
             }
+            Some((owner, lists)) = self.inputs.received.recv() => {
+                self.follow_log();
+                self.tickles.handle_received(owner, lists, boot_now());
+            }
+            Some(has_arrived) = self.sender.call_ended() => {
+                if has_arrived {
+                    self.send_changes();
+                }
+            }
+            () = wake::at_boot(Some(self.next_tick)) => {
+                self.next_tick = boot_now().next_multiple_of(TICK);
+                self.follow_log();
+                self.tickles.handle_tick(boot_now());
+                return Handled::Tick;
+            }
+            () = wake::at_boot(self.tickles.poll_timeout()), if may_tickle => self.tickle_due(),
+            Ok(()) = self.state.changed(), if awaits_release => self.update_leases(),
         }
+        Handled::Other
     }
 
     /// Leaves the last lists to the other directors, and to this daemon's next start.
-    async fn stop(mut self) {
-        self.update_leases();
-        let open = self.list(&self.tickles.vips());
+    async fn stop(mut self, open: ByVip) {
         self.tickles.handle_stranded(open, boot_now());
-        self.inputs.sender.flush(&self.tickles).await;
-        saved::save(&self.inputs.data_dir, self.tickles.own_lists(Version::default()));
+        self.sender.flush(&self.tickles).await;
+        saved::save(self.kind, &self.inputs.data_dir, self.tickles.own_lists(Version::default()));
+    }
+
+    fn send_changes(&mut self) {
+        self.sender.send_changes(&self.tickles);
     }
 
     fn update_leases(&mut self) {
         // Copy both values, so that their writers never wait for this thread's work.
         let taken = self.inputs.holding.taken.borrow().clone();
-        let state = self.inputs.state.borrow_and_update().clone();
+        let state = self.state.borrow_and_update().clone();
         self.tickles.handle_leases(&state, &taken, boot_now());
     }
 
     fn follow_log(&mut self) {
-        if self.inputs.state.has_changed().unwrap_or(false) {
+        if self.state.has_changed().unwrap_or(false) {
             self.update_leases();
         }
-    }
-
-    fn handle_tick(&mut self) {
-        self.follow_log();
-        self.tickles.handle_tick(boot_now());
-        if self.tickles.is_serving() {
-            self.scan_if_due();
-        }
-        self.inputs.sender.send_changes(&self.tickles);
-    }
-
-    fn scan_if_due(&mut self) {
-        let counts = connections::counts();
-        if !self.scans.is_due(counts, boot_now()) {
-            return;
-        }
-        let begun = cpu_time();
-        let found = self.list(&self.tickles.served_vips());
-        let is_empty = found.is_empty();
-        self.tickles.handle_scan(found);
-        self.scans.handle_scan(counts, is_empty, cpu_time().saturating_sub(begun), boot_now());
-    }
-
-    fn list(&mut self, vips: &BTreeSet<IpAddr>) -> ByVip {
-        // With `tickle = false` there are none.
-        if vips.is_empty() {
-            return ByVip::new();
-        }
-        let found = connections::with_clients(vips, CONNECTIONS_MAX);
-        if let Err(error) = &found
-            && !std::mem::replace(&mut self.has_warned, true)
-        {
-            tracing::warn!(
-                %error,
-                "can't list this host's connections, so waiting clients won't learn of a failover; \
-                 use a kernel with CONFIG_INET_DIAG"
-            );
-        }
-        by_vip(found.unwrap_or_default())
     }
 
     fn tickle_due(&mut self) {

@@ -1,13 +1,13 @@
 //! Handles `CountConnections`, by which `leasehold rs drain --wait` sees a real server's connections end.
 
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use std::time::Duration;
 
 use futures::future::try_join_all;
-use leasehold_dataplane::connection_tables::{open_in_conntrack, open_in_ipvs};
-use leasehold_dataplane::ipvs;
-use leasehold_dataplane::open_connections::Destination;
+use leasehold_dataplane::connection_tables::ConnectionTable;
 use leasehold_dataplane::service::Key;
-use leasehold_model::{Dataplane, NodeId, Protocol, RealName, RealServer, VirtualServer};
+use leasehold_model::{NodeId, Protocol, RealName, RealServer, VirtualServer};
 use leasehold_node_config::servers;
 use leasehold_proto::control::{CountConnectionsRequest, CountConnectionsResponse};
 use leasehold_raft::state::State;
@@ -51,26 +51,26 @@ impl ControlService {
     }
 
     async fn count_here(&self, state: &State, server: &VirtualServer, real: &RealServer) -> Count {
-        let destination = Destination {
-            matches: state.config.service_matches(server),
-            port_set: server.port_set(),
-            real: server.destination(real.address),
-        };
-        let keys = Vec::from_iter(destination.matches.iter().map(|found| Key::new(*found, server)));
+        let address = server.destination(real.address);
+        let matches = state.config.service_matches(server);
+        let keys = Vec::from_iter(matches.into_iter().map(|found| Key::new(found, server)));
         let loads = self.view.loads.borrow().clone();
-        let active = load(&keys, destination.real, &loads).map_or(0, |load| load.active);
+        let active = load(&keys, address, &loads).map_or(0, |load| load.active);
         let only_udp = |key: &Key| matches!(key, Key::Address { protocol: Protocol::Udp, .. });
         let open = if active > READ_UP_TO || keys.iter().all(only_udp) {
             active.into()
         } else {
-            let dataplane = state.config.global.dataplane;
-            let read = move || match dataplane {
-                Dataplane::Auto | Dataplane::Ipvs if ipvs::is_available() => {
-                    open_in_ipvs(&destination)
-                }
-                Dataplane::Auto | Dataplane::Ipvs | Dataplane::Nftables => {
-                    open_in_conntrack(&destination)
-                }
+            let table = ConnectionTable::of(state.config.global.dataplane);
+            let port_set = server.port_set();
+            let read = move || {
+                let mut open = 0;
+                let read = table.read(Duration::MAX, |flow| {
+                    let is_own =
+                        keys.iter().any(|key| flow.is_of(*key, port_set.as_ref(), address));
+                    open += u64::from(is_own && flow.is_open_connection());
+                    ControlFlow::Continue(())
+                });
+                read.map(|()| open)
             };
             tokio::task::spawn_blocking(read).await.map_err(internal)?.map_err(|error| {
                 Status::unavailable(format!("the connection table can't be read: {error}"))

@@ -1,0 +1,163 @@
+//! The balanced-lists thread, for the connections that the holder forwards to real servers.
+//!
+//! A large table takes seconds to read, so the scans run on a further thread, and delay no tickle.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use leasehold_dataplane::connection_tables::{ConnectionTable, ListError};
+use leasehold_dataplane::fence::boot_now;
+use leasehold_dataplane::tickle::ClientConnection;
+use leasehold_model::Dataplane;
+use leasehold_node_core::host::tickles::{ByVip, CONNECTIONS_MAX, ConnectionKind, Scans, by_vip};
+use tokio::sync::{mpsc, watch};
+use tokio::time::timeout;
+
+use super::exchange::LAST_SCAN_WITHIN;
+use super::{Handled, Inputs, Tickler, cpu_time};
+use crate::support::{priority, thread};
+
+/// A scan that takes longer is given up, and the earlier lists stay.
+const SCAN_WITHIN: Duration = Duration::from_secs(5);
+
+/// What the services thread tells this thread.
+pub(crate) struct FromServices {
+    /// The last serial of `desired` whose services are in the kernel.
+    pub(crate) ready: watch::Receiver<u64>,
+    /// The connections that it has ended.
+    pub(crate) ended: mpsc::Receiver<Vec<ClientConnection>>,
+}
+
+/// Runs until the services thread ends.
+pub(crate) async fn run(inputs: Inputs, mut services: FromServices, mut scanner: Scanner) {
+    let mut tickler = Tickler::start(ConnectionKind::Balanced, inputs);
+    // Until the services of this serial are programmed, this host would reset a tickled client.
+    let mut awaited = 0;
+    loop {
+        let is_programmed = *services.ready.borrow_and_update() >= awaited;
+        let mut is_tick = false;
+        tokio::select! {
+            biased;
+            ended = services.ended.recv() => {
+                let Some(ended) = ended else { break };
+                tickler.tickles.handle_ended(ended, boot_now());
+            }
+            Some(scan) = scanner.results.recv() => scanner.handle_scan(scan, &mut tickler),
+            Ok(()) = services.ready.changed(), if !is_programmed => {}
+            handled = tickler.handle_next(is_programmed) => match handled {
+                Handled::Leases => awaited = tickler.inputs.desired.borrow().serial,
+                Handled::Tick => {
+                    is_tick = true;
+                    tickler.send_changes();
+                }
+                Handled::Other => {}
+            }
+        }
+        if !scanner.is_busy {
+            let departed = tickler.tickles.take_departed();
+            let is_due = is_tick && scanner.scans.is_due(None, boot_now());
+            scanner.start(&tickler, departed, is_due);
+        }
+    }
+    tickler.update_leases();
+    // The lists of the last scan remain if this takes too long.
+    let _ = timeout(LAST_SCAN_WITHIN, scanner.finish(&mut tickler)).await;
+    tickler.stop(ByVip::new()).await;
+}
+
+struct Request {
+    dataplane: Dataplane,
+    served: BTreeSet<IpAddr>,
+    departed: BTreeSet<IpAddr>,
+}
+
+struct Scan {
+    departed: BTreeSet<IpAddr>,
+    found: Result<ByVip, ListError>,
+    cost: Duration,
+}
+
+/// Has the balanced-scan thread make one scan at a time. That thread ends when this is dropped.
+pub(crate) struct Scanner {
+    requests: mpsc::Sender<Request>,
+    results: mpsc::Receiver<Scan>,
+    is_busy: bool,
+    scans: Scans,
+    /// Why the last scan failed.
+    failure: Option<ListError>,
+}
+
+impl Scanner {
+    pub(crate) fn spawn() -> anyhow::Result<Self> {
+        let (requests, mut queue) = mpsc::channel(1);
+        let (sender, results) = mpsc::channel(1);
+        thread::spawn("balanced-scan", async move || {
+            priority::lower_thread();
+            while let Some(request) = queue.recv().await {
+                // The daemon may be stopping.
+                let _ = sender.send(scan(request)).await;
+            }
+        })?;
+        Ok(Self { requests, results, is_busy: false, scans: Scans::default(), failure: None })
+    }
+
+    /// Starts a scan if VIPs have `departed`, or if the scan of the served VIPs `is_due`.
+    fn start(&mut self, tickler: &Tickler, mut departed: BTreeSet<IpAddr>, is_due: bool) {
+        // Without their services, the kernel no longer counts the entries of these VIPs.
+        if matches!(self.failure, Some(ListError::TooLarge)) {
+            departed.clear();
+        }
+        if !departed.is_empty() || (is_due && tickler.tickles.is_serving()) {
+            let dataplane = tickler.state.borrow().config.global.dataplane;
+            let request = Request { dataplane, served: tickler.tickles.served_vips(), departed };
+            self.is_busy = self.requests.try_send(request).is_ok();
+        }
+    }
+
+    fn handle_scan(&mut self, Scan { departed, found, cost }: Scan, tickler: &mut Tickler) {
+        self.is_busy = false;
+        let is_empty = found.as_ref().is_ok_and(ByVip::is_empty);
+        self.scans.handle_scan(None, is_empty, cost, boot_now());
+        match found {
+            Ok(mut found) => {
+                self.failure = None;
+                let stranded = found.extract_if(.., |vip, _| departed.contains(vip)).collect();
+                tickler.tickles.handle_stranded(stranded, boot_now());
+                tickler.tickles.handle_scan(found);
+                tickler.send_changes();
+            }
+            Err(error) => {
+                if self.failure.is_none() {
+                    tracing::warn!(
+                        "new balanced connections are not listed, so their waiting clients won't \
+                         learn of a failover: {error}"
+                    );
+                }
+                self.failure = Some(error);
+            }
+        }
+    }
+
+    /// Waits for the running scan, and then makes a last scan.
+    async fn finish(&mut self, tickler: &mut Tickler) {
+        self.wait(tickler).await;
+        self.start(tickler, tickler.tickles.departed().clone(), true);
+        self.wait(tickler).await;
+    }
+
+    async fn wait(&mut self, tickler: &mut Tickler) {
+        if self.is_busy
+            && let Some(scan) = self.results.recv().await
+        {
+            self.handle_scan(scan, tickler);
+        }
+    }
+}
+
+fn scan(Request { dataplane, served, departed }: Request) -> Scan {
+    let begun = cpu_time();
+    let table = ConnectionTable::of(dataplane);
+    let found = table.clients(&(&served | &departed), CONNECTIONS_MAX, SCAN_WITHIN).map(by_vip);
+    Scan { departed, found, cost: cpu_time().saturating_sub(begun) }
+}
