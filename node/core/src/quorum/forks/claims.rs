@@ -72,6 +72,11 @@ impl ClaimList {
         found.ok().map(|nth| decode(&self.items[nth]))
     }
 
+    /// Whether the side has no claims, or only such as it has added later and must leave to others.
+    pub(super) fn has_nothing_of_its_own(&self) -> bool {
+        self.iter().all(|item| item.is_late && item.is_closed)
+    }
+
     /// The page that a director with this `receipt` needs next.
     pub(super) fn page_after(&self, receipt: Receipt) -> ClaimPage {
         let from = if receipt.digest == self.digest { receipt.count } else { 0 };

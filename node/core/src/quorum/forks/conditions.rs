@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use leasehold_model::{Code, Condition, GroupId, Severity};
 use leasehold_raft_core::state::{Claim, Forks, RECOVER_COMMANDS, State, Verdict};
 
+use super::claims::ClaimList;
 use super::contest::Rival;
 use super::{ForkResolver, Side};
 
@@ -36,7 +37,10 @@ impl ForkResolver {
             Some(loss) if loss.severity == Severity::Down => return vec![(None, loss)],
             partial => partial,
         };
-        let of_member = loss.or_else(|| self.without_quorum()).or_else(|| self.other_sides());
+        let of_member = loss
+            .or_else(|| self.without_quorum())
+            .or_else(|| self.without_claims())
+            .or_else(|| self.other_sides());
         let mut all = Vec::from_iter(of_member.map(|condition| (None, condition)));
         for verdict in self.forks.verdicts.iter().filter(|verdict| !verdict.claims.is_empty()) {
             for (name, group, instance, _) in state.instances().chain(state.shared()) {
@@ -80,12 +84,29 @@ impl ForkResolver {
         )))
     }
 
+    /// While only another side has claims of its own, as after a restore from before the first
+    /// configuration. No loss is logged, so that this side can still become a separate cluster.
+    fn without_claims(&self) -> Option<Condition> {
+        let has_own =
+            |rival: &&Rival| rival.claims.list().is_some_and(|list| !list.has_nothing_of_its_own());
+        let rival = self.rivals.values().find(has_own);
+        let name = &rival.filter(|_| self.listed.has_nothing_of_its_own())?.side().name;
+        let reason = format!("{FORKED}, and only the side of {name} has addresses of its own");
+        let remedy = "run `leasehold rejoin` on each member of this side, or, to keep both \
+                      clusters, give this one other VIPs";
+        let condition = Condition::new(Code::ForkLost, reason).with_remedy(remedy);
+        Some(condition.with_severity(Severity::Warning))
+    }
+
     /// The other histories, unless this side has lost.
     fn other_sides(&self) -> Option<Condition> {
-        let (separate, sharing): (Vec<_>, Vec<_>) = self
-            .rivals
-            .values()
-            .partition(|rival| rival.is_separate(&self.listed, &self.forks.foreign));
+        let must_rejoin = |rival: &Rival| {
+            rival.claims.list().is_some_and(ClaimList::has_nothing_of_its_own)
+                && !self.listed.has_nothing_of_its_own()
+        };
+        let (separate, sharing): (Vec<_>, Vec<_>) = self.rivals.values().partition(|rival| {
+            rival.is_separate(&self.listed, &self.forks.foreign) && !must_rejoin(rival)
+        });
         let is_separate = sharing.is_empty() && !separate.is_empty();
         let rivals = if is_separate { separate } else { sharing };
         let peers = self.view.forked.iter().filter_map(|node| self.view.state.members.get(node));

@@ -3,6 +3,7 @@
 use super::*;
 
 const NOTICE: (Code, Severity) = (Code::Fork, Severity::Notice);
+const NOTHING_OF_ITS_OWN: (Code, Severity) = (Code::ForkLost, Severity::Warning);
 
 /// Production, and a copy that has another VIP and would win any ranking.
 pub(super) fn two_clusters() -> (ForkResolver, ForkResolver) {
@@ -37,7 +38,46 @@ fn a_vip_that_is_added_later_never_opens_and_closes_nothing_else() {
     // The VIP now belongs to the copy, so production is the cluster that adds it.
     production.commit(serve(&[VIP]));
     assert_eq!(meet(&mut copy, &mut production), [true, false]);
-    assert_eq!(production.shows(), [NOTICE, (Code::Fork, Severity::Down)]);
+    assert_eq!(production.shows(), [NOTHING_OF_ITS_OWN, (Code::Fork, Severity::Down)]);
+    production.commit(serve(&[VIP, 103]));
+    assert_eq!(production.shows(), [NOTICE, (Code::Fork, Severity::Warning)]);
+}
+
+#[test]
+fn a_side_without_a_vip_of_its_own_is_told_to_rejoin_until_it_gets_one() {
+    let (mut production, mut restored) =
+        (director(cluster(3), DS1, &[]), director(cluster(3), DS2, &[DS3]));
+    restored.commit(configure(""));
+    let advises_rejoin = |side: &ForkResolver| {
+        let mut remedies = side.conditions().into_iter().filter_map(|(_, found)| found.remedy);
+        remedies.any(|remedy| remedy.contains("`leasehold rejoin`"))
+    };
+    assert_eq!(meet(&mut production, &mut restored), [true, false]);
+    assert_eq!(restored.shows(), [NOTHING_OF_ITS_OWN]);
+    assert_eq!(production.shows(), [(Code::Fork, Severity::Warning)]);
+    assert!(advises_rejoin(&production) && advises_rejoin(&restored));
+
+    // The operator applies the usual configuration. This side would win a ranking.
+    restored.commit(serve(&[VIP]));
+    assert_eq!(meet(&mut production, &mut restored), [true, false]);
+    assert_eq!(restored.shows(), [NOTHING_OF_ITS_OWN, (Code::Fork, Severity::Down)]);
+    production.set_quorum(false);
+    assert_eq!(production.shows(), [(Code::Fork, Severity::Warning)]);
+    production.set_quorum(true);
+
+    restored.commit(serve(&[101]));
+    assert_eq!(meet(&mut production, &mut restored), [true, false]);
+    assert_eq!([production.shows(), restored.shows()], [[NOTICE]; 2]);
+}
+
+#[test]
+fn of_two_sides_without_vips_neither_is_told_to_rejoin() {
+    let [mut first, mut second] = [DS1, DS2].map(|node| director(cluster(2), node, &[]));
+    for side in [&mut first, &mut second] {
+        side.commit(configure(""));
+    }
+    meet(&mut first, &mut second);
+    assert_eq!([first.shows(), second.shows()], [[NOTICE]; 2]);
 }
 
 #[test]
