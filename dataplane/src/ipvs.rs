@@ -143,7 +143,12 @@ impl Ipvs {
         let by_server = before.iter().flat_map(|(key, service)| {
             service.servers.iter().map(|server| ((*key, server.address), server.load))
         });
-        let loads = Loads { by_server: by_server.collect(), has_traffic: true, ..Loads::default() };
+        let loads = Loads {
+            by_server: by_server.collect(),
+            has_traffic: true,
+            read_at: crate::fence::boot_now(),
+            ..Loads::default()
+        };
         self.listing.start(to_list);
         Ok(PassResult { failures, sync_error: unsynced, loads, ended, has_others })
     }

@@ -10,9 +10,11 @@ use std::time::{Duration, Instant};
 use leasehold_dataplane_core::service::{
     Key, Loads, Service, Table, refused, ruleset, ruleset_change, split_counters, unservable,
 };
+use leasehold_model::BootNanos;
 
 use crate::balancer::{DesiredServices, Failures, PassResult};
 use crate::conntrack::Conntrack;
+use crate::fence::boot_now;
 use crate::netfilter::ruleset_generation;
 use crate::run::{LIMIT, run};
 
@@ -62,6 +64,7 @@ pub struct Nftables {
     connections: Counters,
     /// The counters of the kernel's table that `connections` includes.
     counted: Counters,
+    counted_at: BootNanos,
     /// Whether a failed partial change was logged. Every later change may fail in the same way.
     has_logged_rewrite: bool,
 }
@@ -89,6 +92,7 @@ impl Nftables {
             conntrack: Conntrack::spawn().map_err(NftError::Run)?,
             connections: Counters::new(),
             counted: Counters::new(),
+            counted_at: boot_now(),
             has_logged_rewrite: false,
         })
     }
@@ -130,7 +134,7 @@ impl Nftables {
             }
         }
         self.connections.retain(|server, _| loads.by_server.contains_key(server));
-        Loads { by_server: loads.by_server, ..open }
+        Loads { by_server: loads.by_server, read_at: self.counted_at, ..open }
     }
 
     /// Removes all services that are not in `table`.
@@ -238,6 +242,7 @@ impl Nftables {
             *self.connections.entry(*server).or_default() += count.saturating_sub(before);
         }
         self.counted = counters;
+        self.counted_at = boot_now();
         Ok(text)
     }
 }

@@ -58,13 +58,13 @@ pub(crate) fn render(sheet: &mut Sheet, status: &Status, limit: usize) {
     };
     sheet.line(tone(health.verdict), &health.headline);
     let shown = || health.conditions.iter().take(limit);
-    let width = shown().map(|condition| condition.severity.name().len()).max().unwrap_or(0);
+    let width = shown().map(|condition| condition.label().len()).max().unwrap_or(0);
     for condition in shown() {
         let tone = match condition.severity == Severity::Notice {
             true => Tone::Dim,
             false => tone(HealthVerdict::of(condition.severity)),
         };
-        let margin = format!("  {:width$}  ", condition.severity.name());
+        let margin = format!("  {:width$}  ", condition.label());
         let text = format!("{} [{}]", condition.line(), condition.code.name());
         sheet.hanging((tone, &margin), (Tone::Plain, &text));
     }

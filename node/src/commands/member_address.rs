@@ -92,7 +92,7 @@ fn is_member(identity: &Identity, peer: &str) -> anyhow::Result<Option<bool>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     Ok(runtime.block_on(async {
         let mut client = ControlClient::new(dial::from_command(endpoint).await.ok()?);
-        match client.status(StatusRequest { members_only: true }).await {
+        match client.status(StatusRequest { members_only: true, ..Default::default() }).await {
             Ok(_) => Some(true),
             Err(status) => (status.code() == tonic::Code::PermissionDenied).then_some(false),
         }

@@ -6,7 +6,7 @@ use anyhow::ensure;
 use leasehold_daemon::support::out;
 use leasehold_daemon::support::status::decode;
 use leasehold_daemon::support::utc::utc;
-use leasehold_node_core::observability::status::Status;
+use leasehold_node_core::observability::status::{Status, VirtualServer};
 use leasehold_proto::control::StatusRequest;
 use leasehold_raft::clock::unix_ms;
 use serde_json::Value;
@@ -21,10 +21,10 @@ const WATCH_EVERY: Duration = Duration::from_secs(1);
 pub(crate) fn status(target: &Target, args: &args::Status) -> anyhow::Result<()> {
     loop {
         match (args.json, args.watch) {
-            (true, _) => out::data(&fetch_text(target)?)?,
+            (true, _) => out::data(&fetch_text_with_holders(target)?)?,
             (false, false) => {
                 let mut sheet = Sheet::for_stdout();
-                overview::status(&mut sheet, &fetch(target)?, args.all);
+                overview::status(&mut sheet, &fetch_holders_view(target)?, args.all);
                 out::data(&sheet.text)?;
             }
             (false, true) => watch_once(target, args.all)?,
@@ -41,7 +41,7 @@ pub(crate) fn status(target: &Target, args: &args::Status) -> anyhow::Result<()>
 fn watch_once(target: &Target, shows_all: bool) -> anyhow::Result<()> {
     let (mut sheet, rows) = (Sheet::for_stdout(), out::terminal_rows());
     sheet.line(Tone::Dim, &utc(unix_ms()));
-    match fetch(target) {
+    match fetch_holders_view(target) {
         Ok(status) => overview::status(&mut sheet, &status, shows_all),
         Err(error) if rows.is_some() => sheet.line(Tone::Bad, &format!("{error:#}")),
         Err(error) => return Err(error),
@@ -63,8 +63,8 @@ pub(crate) fn members(target: &Target, json: bool) -> anyhow::Result<()> {
 
 /// Lists the real servers of the virtual server `name`, or all real servers if `name` is empty.
 pub(crate) fn real_servers(target: &Target, name: &str, json: bool) -> anyhow::Result<()> {
-    let text = fetch_text(target)?;
-    let all = decode(&text)?.virtual_servers;
+    let text = fetch_text_with_holders(target)?;
+    let all = holders_view(&text)?.virtual_servers;
     let listed: Vec<_> =
         (0..all.len()).filter(|nth| name.is_empty() || all[*nth].name == name).collect();
     ensure!(
@@ -106,16 +106,32 @@ pub(crate) fn fetch(target: &Target) -> anyhow::Result<Status> {
 }
 
 pub(crate) fn fetch_text(target: &Target) -> anyhow::Result<String> {
-    request(target, false)
+    request(target, StatusRequest::default())
+}
+
+fn fetch_holders_view(target: &Target) -> anyhow::Result<Status> {
+    holders_view(&fetch_text_with_holders(target)?)
+}
+
+/// The status with the real servers as their holders see them.
+fn holders_view(text: &str) -> anyhow::Result<Status> {
+    let mut status = decode(text)?;
+    status.virtual_servers.iter_mut().for_each(VirtualServer::adopt_holders_view);
+    Ok(status)
+}
+
+/// Only commands that show real servers ask for this, because it costs each holder a call.
+fn fetch_text_with_holders(target: &Target) -> anyhow::Result<String> {
+    request(target, StatusRequest { with_holders: true, ..StatusRequest::default() })
 }
 
 /// The status without verdict, instances and virtual servers, for which the daemon asks no leader.
 pub(crate) fn fetch_membership_text(target: &Target) -> anyhow::Result<String> {
-    request(target, true)
+    request(target, StatusRequest { members_only: true, ..StatusRequest::default() })
 }
 
-fn request(target: &Target, members_only: bool) -> anyhow::Result<String> {
-    Ok(target.ask(async |mut client| client.status(StatusRequest { members_only }).await)?.json)
+fn request(target: &Target, request: StatusRequest) -> anyhow::Result<String> {
+    Ok(target.ask(async |mut client| client.status(request).await)?.json)
 }
 
 /// The parts of the status that commands print with `--json`.

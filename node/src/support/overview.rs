@@ -6,7 +6,7 @@ use leasehold_daemon::support::utc::utc;
 use leasehold_model::{Code, Severity};
 use leasehold_node_core::observability::events::{describe_outage, time_of_day};
 use leasehold_node_core::observability::status::{
-    Check, Cluster, Instance, Member, Priority, RealServer, Status, VirtualServer,
+    Check, Cluster, Holders, Instance, Member, Priority, RealServer, Status, VirtualServer,
 };
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::state::{FORMAT, Outage, Precision};
@@ -16,6 +16,9 @@ use crate::commands::health;
 
 /// Without `--all`, each list has at most this many lines, so that the status fits a screen.
 const LINES_MAX: usize = 12;
+
+/// A younger answer of a holder counts as current.
+const AGE_SHOWN_FROM_MS: u64 = 2000;
 
 pub(crate) fn status(sheet: &mut Sheet, status: &Status, shows_all: bool) {
     let limit = if shows_all { usize::MAX } else { LINES_MAX };
@@ -32,7 +35,10 @@ pub(crate) fn status(sheet: &mut Sheet, status: &Status, shows_all: bool) {
     let rows = |server: &VirtualServer| 1 + server.real_servers.len();
     let has_fault = |server: &VirtualServer| {
         !server.quorum
-            || server.real_servers.iter().any(|real| !["up", "unknown"].contains(&&*real.state))
+            || server.real_servers.iter().any(|real| {
+                !["up", "unknown"].contains(&&*real.state)
+                    || real.on_holder.as_ref().is_some_and(|held| !held.differs.is_empty())
+            })
     };
     let (shown, hidden) = shorten(&status.virtual_servers, limit, rows, has_fault);
     let stated = status.conditions().iter().take(limit / 2);
@@ -257,10 +263,11 @@ pub(crate) fn virtual_servers(sheet: &mut Sheet, servers: &[&VirtualServer], sta
     };
     for server in servers {
         let name = format!("{} {}", server.name, server.scheduler);
+        let source = server.holders.as_ref().map(source).unwrap_or_default();
         rows.push(if server.quorum {
-            bare(name, server.state.as_deref().unwrap_or("up"), "")
+            bare(name, server.state.as_deref().unwrap_or("up"), &source)
         } else {
-            bare(name, "down", "too few real servers")
+            bare(name, "down", format!("too few real servers {source}").trim_end())
         });
         for real in &server.real_servers {
             let (results, remarks) = (check_results(real, stated), remarks(real));
@@ -289,6 +296,22 @@ pub(crate) fn virtual_servers(sheet: &mut Sheet, servers: &[&VirtualServer], sta
         sheet.gap();
         sheet.table(&rows);
     }
+}
+
+/// Whose view of a virtual server is shown.
+fn source(holders: &Holders) -> String {
+    let mut text = match (holders.answered.is_empty(), holders.unanswered.is_empty()) {
+        (true, true) => "as seen by this member; there is no holder".to_owned(),
+        (true, false) => "as seen by this member".to_owned(),
+        (false, _) => format!("as seen by {}", holders.answered.join(", ")),
+    };
+    if holders.age_ms >= AGE_SHOWN_FROM_MS {
+        text += &format!(" {} s ago", holders.age_ms / 1000);
+    }
+    if !holders.unanswered.is_empty() {
+        text += &format!("; no answer from the holder {}", holders.unanswered.join(", "));
+    }
+    text
 }
 
 /// The result of each of the real server's checks, or why there is none.
@@ -323,6 +346,10 @@ fn remarks(real: &RealServer) -> String {
     let down: Vec<_> = real.down_for.iter().map(|failed| failed.director.as_str()).collect();
     if !down.is_empty() && !real.up_for.is_empty() {
         notes.push(format!("down for {}, up for {}", down.join(" "), real.up_for.join(" ")));
+    } else if let Some(held) = real.on_holder.as_ref().filter(|held| !held.differs.is_empty()) {
+        let views = [(&held.director, &held.state)].into_iter().chain(&held.differs);
+        let views = views.map(|(director, state)| format!("{state} for {director}"));
+        notes.push(Vec::from_iter(views).join(", "));
     }
     notes.join("; ")
 }

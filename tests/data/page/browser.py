@@ -1,20 +1,21 @@
 """Opens the status page in Chromium, by the DevTools protocol over a pipe.
 
 browser.py PROFILE URL            as a telephone: prints the page's text, whenever that changes
-browser.py PROFILE URL DIRECTORY  writes light.png, dark.png and phone.png there
+browser.py PROFILE URL DIRECTORY  the same; at SIGUSR1, writes light.png, dark.png and phone.png there, and ends
 """
 
 import base64
 import itertools
 import json
 import os
+import signal
 import subprocess
 import sys
 import time
 
 PROFILE, URL = sys.argv[1:3]
 # No test takes so long.
-LOOKS = 1200
+LOOKS = 3000
 
 FLAGS = """--headless --disable-gpu --disable-quic --no-first-run --disable-background-networking
 --disable-component-update --disable-sync --disable-extensions --disable-crash-reporter
@@ -32,9 +33,12 @@ CRAMPED = """(() => {
   }
 })()"""
 
+HOLDER_IS_IN_SIGHT = "document.querySelector('#instances .pill')?.getBoundingClientRect().bottom <= innerHeight"
+
 SEEN = f"""[
   document.documentElement.scrollWidth > document.documentElement.clientWidth ? 'too wide' : {CRAMPED} ?? 'fits',
   document.querySelector('img') ? 'markup' : 'only text',
+  {HOLDER_IS_IN_SIGHT} ? 'holder in sight' : 'holder out of sight',
   document.body?.innerText.replace(/\\s+/g, ' '),
 ].join('; ')"""
 
@@ -76,6 +80,8 @@ def screen(width, height, scheme="light"):
 def texts():
     last = None
     for _ in range(LOOKS):
+        if signals:
+            return
         seen = value(SEEN)
         if seen and seen != last:
             yield seen
@@ -84,25 +90,27 @@ def texts():
 
 
 def photograph(directory):
-    next(text for text in texts() if "seen from" in text)
-    for name, width, scheme in ("light", 1180, "light"), ("dark", 1180, "dark"), ("phone", 390, "dark"):
+    os.makedirs(directory, exist_ok=True)
+    for name, width, scheme in ("light", 1200, "light"), ("dark", 1200, "dark"), ("phone", 390, "dark"):
         screen(width, 400, scheme)
+        value("draw()")
         screen(width, value("document.documentElement.scrollHeight"), scheme)
         with open(os.path.join(directory, name + ".png"), "wb") as file:
             file.write(base64.b64decode(call("Page.captureScreenshot")["data"]))
 
 
+signals = []
+signal.signal(signal.SIGUSR1, lambda number, _: signals.append(number))
 chromium = start()
 numbers, answers, session = itertools.count(1), messages(), {}
 target = call("Target.createTarget", url="about:blank")["targetId"]
 session = call("Target.attachToTarget", targetId=target, flatten=True)
 screen(375, 667)
 call("Page.navigate", url=URL)
-if len(sys.argv) > 3:
+for text in texts():
+    print(text, flush=True)
+if signals:
     photograph(sys.argv[3])
-else:
-    for text in texts():
-        print(text, flush=True)
 # It ends when its pipe does.
 chromium.stdin.close()
 chromium.wait()

@@ -18,6 +18,8 @@ pub struct Loads {
     pub replied: BTreeSet<Key>,
     /// The time between two searches for `replied`.
     pub search_interval: Duration,
+    /// When the counters were read.
+    pub read_at: BootNanos,
 }
 
 /// Connections to one real server.

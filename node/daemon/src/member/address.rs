@@ -318,7 +318,10 @@ impl Reconciler {
         for (peer, address) in peers {
             let asked = async {
                 let mut client = ControlClient::new(self.connect(*peer, address).await.ok()?);
-                let answer = client.status(StatusRequest { members_only: true }).await.ok()?;
+                let answer = client
+                    .status(StatusRequest { members_only: true, ..Default::default() })
+                    .await
+                    .ok()?;
                 status::decode(&answer.into_inner().json).ok()
             };
             let Ok(Some(status)) = timeout(ANSWER_WITHIN, asked).await else { continue };

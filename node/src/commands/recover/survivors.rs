@@ -143,7 +143,9 @@ async fn connect(identity: &Identity, node: NodeId, member: &Member) -> Option<C
 }
 
 async fn fetch_status(channel: Channel) -> anyhow::Result<Status> {
-    let reply = ControlClient::new(channel).status(StatusRequest { members_only: true }).await;
+    let reply = ControlClient::new(channel)
+        .status(StatusRequest { members_only: true, ..Default::default() })
+        .await;
     let reply = reply.map_err(|refusal| anyhow::anyhow!("{}", refusal.message()))?;
     decode(&reply.into_inner().json)
 }

@@ -1,5 +1,6 @@
 //! `status` and the page show versions, priorities, pins, pauses and checks, and each fault once.
 
+mod holders;
 mod phone;
 mod samples;
 

@@ -64,7 +64,9 @@ fn long_names_and_ipv6_addresses_are_readable_in_every_table() -> Result<()> {
         .arg(format!("http://{HTTP}/"))
         .start(&cluster.nodes()[0].host)?;
     let page = browser.wait_for_line(&format!("ds1 → {STANDBY}"), SOON * 4)?;
-    assert!(page.starts_with("fits;"), "{page}");
+    assert!(page.starts_with("fits; only text; holder in sight;"), "{page}");
+    // A failed real server is no fault of the directors.
+    assert!(!page.contains(" degraded "), "{page}");
     for text in ["0 active", "real_server_down", "portals_backend passed", "5678:12]:8443"] {
         assert!(page.contains(text), "{text}: {page}");
     }

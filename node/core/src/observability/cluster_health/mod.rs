@@ -51,6 +51,12 @@ impl ListedCondition {
         self.code == Code::Fork && self.severity > Severity::Notice
     }
 
+    /// The word before the condition, in `status` and on the page.
+    #[must_use]
+    pub fn label(&self) -> &'static str {
+        if self.code == Code::MemberUnreachable { "absent" } else { self.severity.name() }
+    }
+
     /// The condition on one line: where, what, and what to do.
     #[must_use]
     pub fn line(&self) -> String {

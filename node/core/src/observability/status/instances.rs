@@ -6,6 +6,8 @@ use leasehold_model::{Cause, Epoch, GroupId};
 use leasehold_raft_core::state::Precision;
 use serde::{Deserialize, Serialize};
 
+use super::{Counters, Holders, OnHolder};
+
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, remote = "Self")]
 pub struct Instance {
@@ -82,6 +84,9 @@ pub struct ForeignMaster {
 pub struct VirtualServer {
     pub address: String,
     pub forward: String,
+    /// Present if the holders were asked. All other fields are this member's own view.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub holders: Option<Holders>,
     pub instances: Vec<String>,
     pub name: String,
     /// Only a server with a port set has this key and `protocols`.
@@ -109,9 +114,15 @@ pub struct RealServer {
     pub check_results: Vec<Check>,
     pub checks: usize,
     pub configured_weight: u16,
+    /// One entry for each holder that has counters, if the holders were asked.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub counters: Vec<Counters>,
     pub down_for: Vec<FailedCheck>,
     pub forward: String,
     pub inactive: Option<u32>,
+    /// Present if a holder other than this member has answered.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub on_holder: Option<OnHolder>,
     pub r#override: Option<String>,
     pub state: String,
     /// The directors whose checks pass.
@@ -137,7 +148,7 @@ pub struct SorryServer {
 
 /// The last run of a real server's check, or of a tracked item. Empty keys are left out, because
 /// there can be tens of thousands of checks.
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, remote = "Self")]
 pub struct Check {
     /// Why it did not pass, or what a file contains.

@@ -7,6 +7,7 @@
 //!   as they come are strings.
 //! - A struct with `remote = "Self"` is also listed in `objects.rs`, which says why.
 
+mod holders;
 mod instances;
 mod objects;
 #[cfg(test)]
@@ -20,6 +21,7 @@ use serde::de::value::{Error, StrDeserializer};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::observability::cluster_health::{ClusterHealth, ListedCondition};
+pub use holders::{Counters, HolderAnswer, Holders, OnHolder};
 pub use instances::{
     Adverts, Check, FailedCheck, ForeignMaster, Instance, Priority, RealServer, SorryServer,
     VirtualServer,
@@ -58,6 +60,12 @@ pub struct Membership {
     pub cluster: Cluster,
     pub node: Node,
     pub nodes: Vec<Member>,
+}
+
+/// A holder's reply to a request for the virtual servers that it serves. It is read as a [`Status`].
+#[derive(Debug, Serialize)]
+pub struct Served<Servers> {
+    pub virtual_servers: Servers,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]

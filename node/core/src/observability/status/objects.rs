@@ -7,9 +7,9 @@ use serde::de::Visitor;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, forward_to_deserialize_any};
 
 use super::{
-    Absence, Adverts, Bucket, Check, Cluster, FailedCheck, ForeignMaster, Instance, Lateness,
-    Member, NoQuorum, Node, Path, Pause, Priority, RealServer, Silence, SorryServer, Timing,
-    VirtualServer,
+    Absence, Adverts, Bucket, Check, Cluster, Counters, FailedCheck, ForeignMaster, Holders,
+    Instance, Lateness, Member, NoQuorum, Node, OnHolder, Path, Pause, Priority, RealServer,
+    Silence, SorryServer, Timing, VirtualServer,
 };
 
 /// With `remote = "Self"`, serde derives inherent functions. This implements the traits with them.
@@ -30,8 +30,9 @@ macro_rules! objects {
 }
 
 objects! {
-    Absence Adverts Bucket Check Cluster FailedCheck ForeignMaster Instance Lateness Member NoQuorum
-    Node Path Pause Priority RealServer Silence SorryServer Timing VirtualServer
+    Absence Adverts Bucket Check Cluster Counters FailedCheck ForeignMaster Holders Instance Lateness
+    Member NoQuorum Node OnHolder Path Pause Priority RealServer Silence SorryServer Timing
+    VirtualServer
 }
 
 struct ObjectOnly<D>(D);

@@ -1,5 +1,6 @@
 //! The read-only calls: `Status`, `Explain`, `KernelTable`, `HostReport` and the failover preview.
 
+use futures::future::OptionFuture;
 use leasehold_proto::control::{
     ExplainRequest, ExplainResponse, HostReportResponse, KernelTableResponse, OutlookResponse,
     StatusRequest, StatusResponse,
@@ -17,12 +18,17 @@ use crate::api::status::kernel_table;
 
 impl ControlService {
     pub(super) async fn read_status(&self, request: StatusRequest) -> Reply<StatusResponse> {
-        let json = match request.members_only {
-            true => self.view.members(),
-            false => {
-                let preview = self.view.fetch_failover_preview().await;
-                self.view.status(preview.as_ref(), &self.view.last_results().await)
-            }
+        let view = self.view.clone();
+        let json = if request.members_only {
+            view.members()
+        } else if request.served_only {
+            let last = view.last_results().await;
+            tokio::task::spawn_blocking(move || view.served(&last)).await.map_err(internal)?
+        } else {
+            let holders =
+                OptionFuture::from(request.with_holders.then(|| view.fetch_holder_views()));
+            let (preview, holders) = tokio::join!(view.fetch_failover_preview(), holders);
+            view.status(preview.as_ref(), &view.last_results().await, holders.as_ref())
         };
         let json = json.map_err(internal)?;
         Ok(Response::new(StatusResponse { json }))

@@ -1,6 +1,7 @@
 //! Shares one response among requests that arrive at about the same time.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use hyper::body::Bytes;
 use tokio::sync::Mutex;
@@ -10,14 +11,19 @@ use tokio::time::Instant;
 /// therefore uses at most a tenth of a core under any load, and a small document is always fresh.
 const CACHE_FACTOR: u32 = 9;
 
+/// So much of the wait for other members counts as build time. A longer wait is mostly for a member
+/// that has just died, and readers then want news.
+const WAIT_COUNTED_MAX: Duration = Duration::from_millis(100);
+
 #[derive(Clone, Default)]
 pub(super) struct Cache(Arc<Mutex<Option<Bytes>>>);
 
 impl Cache {
-    /// Returns the cached response, or builds a new response with `make`. `None` if `make` fails.
-    pub(super) async fn get(
+    /// Returns the cached response, or awaits `fetch` and builds a new response with its result. That
+    /// runs on a blocking thread, so that the listener can keep replying to health probes.
+    pub(super) async fn get<Build: FnOnce() -> Option<String> + Send + 'static>(
         &self,
-        make: impl Future<Output = Option<String>> + Send + 'static,
+        fetch: impl Future<Output = Build> + Send + 'static,
     ) -> Option<Bytes> {
         let mut kept = self.0.clone().lock_owned().await;
         if kept.is_some() {
@@ -27,8 +33,11 @@ impl Cache {
         // Build in a separate task, so that clients cannot restart the work by disconnecting.
         let made = tokio::spawn(async move {
             let begun = Instant::now();
-            *kept = make.await.map(Bytes::from);
-            let until = Instant::now() + begun.elapsed() * CACHE_FACTOR;
+            let build = fetch.await;
+            let waited = begun.elapsed();
+            *kept = tokio::task::spawn_blocking(build).await.ok()?.map(Bytes::from);
+            let took = begun.elapsed() - waited.saturating_sub(WAIT_COUNTED_MAX);
+            let until = Instant::now() + took * CACHE_FACTOR;
             tokio::spawn(async move {
                 tokio::time::sleep_until(until).await;
                 *cache.0.lock().await = None;
@@ -50,7 +59,7 @@ mod tests {
         let (cache, made) = (Cache::default(), Arc::new(AtomicU32::new(0)));
         let ask = || {
             let made = made.clone();
-            cache.get(async move { Some(made.fetch_add(1, Ordering::Relaxed).to_string()) })
+            cache.get(async move { move || Some(made.fetch_add(1, Ordering::Relaxed).to_string()) })
         };
         let answers = futures::future::join_all((0..100).map(|_| ask())).await;
         assert!(answers.iter().all(|answer| answer.as_deref() == Some(b"0")));
@@ -59,7 +68,7 @@ mod tests {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(std::time::Duration::from_secs(30), freed).await.expect("freed");
+        tokio::time::timeout(Duration::from_secs(30), freed).await.expect("freed");
         assert_eq!(ask().await.as_deref(), Some(&b"1"[..]));
     }
 }

@@ -16,7 +16,19 @@ use super::cache::Cache;
 use super::holder_probe::{self, HolderProbe};
 use crate::api::metrics;
 
-const PAGE: &str = include_str!("page.html");
+/// The page is served as one file.
+const PAGE: &str = concat!(
+    include_str!("page/body.html"),
+    "<style>\n",
+    include_str!("page/style.css"),
+    "</style>\n<script>\n'use strict';\n",
+    include_str!("page/elements.js"),
+    include_str!("page/traffic.js"),
+    include_str!("page/servers.js"),
+    include_str!("page/instances.js"),
+    include_str!("page/main.js"),
+    "</script>\n</html>\n",
+);
 
 /// The content security policy: the page may fetch from this listener, and load no other resources.
 const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; \
@@ -72,20 +84,21 @@ impl Routes {
             "/metrics" => {
                 let scrape = async move {
                     let preview = routes.sources.view.fetch_failover_preview().await;
-                    run_blocking(move || Some(routes.sources.scrape(preview.as_ref()))).await
+                    move || Some(routes.sources.scrape(preview.as_ref()))
                 };
                 (metrics::CONTENT_TYPE, self.metrics.get(scrape).await)
             }
             "/status.json" => {
                 let status = async move {
-                    let outlook = routes.sources.view.fetch_failover_preview().await;
-                    let last = routes.sources.view.last_results().await;
-                    run_blocking(move || routes.sources.view.status(outlook.as_ref(), &last).ok())
-                        .await
+                    let view = routes.sources.view.clone();
+                    let (outlook, holders) =
+                        tokio::join!(view.fetch_failover_preview(), view.fetch_holder_views());
+                    let last = view.last_results().await;
+                    move || view.status(outlook.as_ref(), &last, Some(&holders)).ok()
                 };
                 (JSON, self.status.get(status).await)
             }
-            "/events.json" => (JSON, self.events.get(run_blocking(move || routes.events())).await),
+            "/events.json" => (JSON, self.events.get(async { move || routes.events() }).await),
             _ => {
                 return line(
                     StatusCode::NOT_FOUND,
@@ -129,11 +142,6 @@ impl Routes {
         serde_json::to_string(&events.iter().map(|event| describe_event(event)).collect::<Vec<_>>())
             .ok()
     }
-}
-
-/// Runs `work` on a blocking thread, so that the listener can keep replying to health probes.
-async fn run_blocking(work: impl FnOnce() -> Option<String> + Send + 'static) -> Option<String> {
-    tokio::task::spawn_blocking(work).await.ok()?
 }
 
 /// Whether the `Host` header is `localhost` or an IP address. Any other name could be a DNS

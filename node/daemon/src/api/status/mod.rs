@@ -5,6 +5,7 @@ mod checks;
 mod explain;
 mod failover_preview;
 mod health;
+pub(super) mod holder_views;
 pub mod host_report;
 pub(super) mod kernel_table;
 mod outages;

@@ -32,7 +32,7 @@ pub(crate) async fn on_signal(view: View) {
         let health = view.cluster_health(&view.presence(), preview.as_ref());
         let mut lines = vec![health.headline];
         lines.extend(health.conditions.iter().map(|condition| condition.line()));
-        let status = view.status(preview.as_ref(), &view.last_results().await);
+        let status = view.status(preview.as_ref(), &view.last_results().await, None);
         match status.map_err(Into::into).and_then(|json| decode(&json)) {
             Ok(status) => lines.extend(describe(&status)),
             Err(error) => lines.push(format!("the rest can't be read: {error:#}")),

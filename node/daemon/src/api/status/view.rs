@@ -25,7 +25,8 @@ use leasehold_raft::state::{Lease, Member, State};
 use tokio::sync::watch;
 
 use super::checks::LastResults;
-use super::virtual_servers;
+use super::holder_views::{HolderCalls, HolderViews};
+use super::virtual_servers::Scope;
 use crate::api::peers::Peers;
 use crate::director::health::CheckResults;
 use crate::director::health::summary::Reasons;
@@ -45,8 +46,9 @@ pub(crate) struct View {
     pub(crate) is_director: bool,
     pub(crate) identity: Arc<Identity>,
     pub(crate) raft: RaftNode,
-    /// For the failover preview, which comes from the leader.
+    /// For the failover preview, which comes from the leader, and for the holders' views.
     pub(crate) peers: Arc<Peers>,
+    pub(crate) holder_calls: HolderCalls,
     pub(crate) governor: governor::Handle,
     pub(crate) open: watch::Receiver<OpenLeases>,
     pub(crate) lateness: watch::Receiver<Lateness>,
@@ -90,26 +92,15 @@ impl View {
         &self,
         outlook: Option<&FailoverPreview>,
         last: &LastResults,
+        holders: Option<&HolderViews>,
     ) -> serde_json::Result<String> {
         let presence = self.presence();
         let state = &presence.state;
         let witnesses = self.health_reports(state);
         // Copy the values, so that no writer is blocked while the document is serialized.
         let vrrp = self.vrrp.borrow().clone();
-        let reasons = self.reasons.borrow().clone();
-        let loads = self.loads.borrow().clone();
-        let names = state.members.values().map(|member| member.name.as_str());
-        let virtual_servers = virtual_servers::StatusInputs {
-            config: &state.balanced_config(),
-            state,
-            checks: self.own_checks(state),
-            last,
-            preview: outlook,
-            reasons: &reasons,
-            loads: &loads,
-            reports: &witnesses,
-            never_served: names.map(|name| (name, state.config.never_served_by(name))).collect(),
-        };
+        let scope = holders.map_or(Scope::Own, Scope::WithHolders);
+        let virtual_servers = self.virtual_servers(state, &witnesses, outlook, last, scope);
         let Membership { cluster, node, nodes } = self.membership(&presence, &witnesses, outlook);
         serde_json::to_string(&status::Status {
             cluster,
@@ -121,6 +112,13 @@ impl View {
             vrrp_unknown: by_reason(&vrrp.unknown),
             virtual_servers,
         })
+    }
+
+    /// The part of the status document that other members fetch from a holder.
+    pub(crate) fn served(&self, last: &LastResults) -> serde_json::Result<String> {
+        let state = self.state();
+        let virtual_servers = self.virtual_servers(&state, &[], None, last, Scope::Served);
+        serde_json::to_string(&status::Served { virtual_servers })
     }
 
     /// The status document without instances and virtual servers.
@@ -453,6 +451,6 @@ fn by_reason(counts: &BTreeMap<Reason, u64>) -> BTreeMap<String, u64> {
     named
 }
 
-fn millis(duration: Duration) -> u64 {
+pub(super) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

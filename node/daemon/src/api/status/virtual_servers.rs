@@ -2,38 +2,84 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use leasehold_dataplane::checker::{Effective, RealServerState, Verdict};
 use leasehold_dataplane::service::{Key, Load};
 use leasehold_model::{
-    Config, Down, Forward, RealName, RealServer, ServerKey, Service, TunnelKind, VipIndex,
+    Config, Down, Forward, NodeId, RealName, RealServer, ServerKey, Service, TunnelKind, VipIndex,
     VirtualServer,
 };
 use leasehold_node_core::observability::real_servers::{
     DirectorReport, RealServerHealth, UNPROVEN, health_of,
 };
-use leasehold_node_core::observability::status::{self, FailedCheck, SorryServer};
+use leasehold_node_core::observability::status::{
+    self, Counters, FailedCheck, HolderAnswer, SorryServer,
+};
 use leasehold_node_core::placement::FailoverPreview;
 use leasehold_raft::state::State;
 use serde::{Serialize, Serializer};
 
 use super::checks::{LastResults, OwnChecks};
+use super::holder_views::{HolderViews, holders_of};
+use super::view::View;
 use crate::director::health::summary::Reasons;
 use crate::director::services::Loads;
 
+/// Which virtual servers are described, and by whose view.
+#[derive(Clone, Copy)]
+pub(super) enum Scope<'a> {
+    /// All, by this member's view alone.
+    Own,
+    /// All, with the holders' views and counters.
+    WithHolders(&'a HolderViews),
+    /// Those that this member serves, with its counters.
+    Served,
+}
+
 /// The inputs for the status of virtual servers.
 pub(super) struct StatusInputs<'a> {
-    pub(super) config: &'a Config,
-    pub(super) state: &'a State,
-    pub(super) checks: OwnChecks,
-    pub(super) last: &'a LastResults,
-    pub(super) preview: Option<&'a FailoverPreview>,
-    pub(super) reasons: &'a Reasons,
-    pub(super) loads: &'a Loads,
+    view: &'a View,
+    scope: Scope<'a>,
+    config: Arc<Config>,
+    state: &'a State,
+    checks: OwnChecks,
+    last: &'a LastResults,
+    preview: Option<&'a FailoverPreview>,
+    reasons: Reasons,
+    loads: Loads,
     /// Each director's health check results, as far as this node has them.
-    pub(super) reports: &'a [DirectorReport<'a>],
+    reports: &'a [DirectorReport<'a>],
     /// See [`Config::never_served_by`]; by member.
-    pub(super) never_served: BTreeMap<&'a str, BTreeSet<ServerKey>>,
+    never_served: BTreeMap<&'a str, BTreeSet<ServerKey>>,
+}
+
+impl View {
+    pub(super) fn virtual_servers<'a>(
+        &'a self,
+        state: &'a State,
+        reports: &'a [DirectorReport<'a>],
+        preview: Option<&'a FailoverPreview>,
+        last: &'a LastResults,
+        scope: Scope<'a>,
+    ) -> StatusInputs<'a> {
+        let reasons = self.reasons.borrow().clone();
+        let loads = self.loads.borrow().clone();
+        let names = state.members.values().map(|member| member.name.as_str());
+        StatusInputs {
+            view: self,
+            scope,
+            config: state.balanced_config(),
+            state,
+            checks: self.own_checks(state),
+            last,
+            preview,
+            reasons,
+            loads,
+            reports,
+            never_served: names.map(|name| (name, state.config.never_served_by(name))).collect(),
+        }
+    }
 }
 
 impl StatusInputs<'_> {
@@ -54,29 +100,58 @@ impl StatusInputs<'_> {
 impl Serialize for StatusInputs<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let homes = self.config.vip_index();
-        serializer.collect_seq(
-            self.config
-                .virtual_servers
-                .iter()
-                .map(|virtual_server| server(self, &homes, virtual_server)),
-        )
+        let servers = self.config.virtual_servers.iter();
+        serializer.collect_seq(servers.filter_map(|server| in_scope(self, &homes, server)))
+    }
+}
+
+fn in_scope(
+    facts: &StatusInputs<'_>,
+    homes: &VipIndex<'_>,
+    config: &VirtualServer,
+) -> Option<status::VirtualServer> {
+    let entrances = homes.of_server(config);
+    let keys: Vec<Key> = entrances.iter().map(|(at, _)| Key::new(*at, config)).collect();
+    let mut instances: Vec<_> =
+        entrances.iter().filter_map(|(_, name)| name.map(str::to_owned)).collect();
+    instances.dedup();
+    let holders = instances.iter().flat_map(|name| holders_of(facts.state, name));
+    let holders: BTreeSet<NodeId> = match facts.scope {
+        Scope::Own => BTreeSet::new(),
+        Scope::WithHolders(_) | Scope::Served => holders.collect(),
+    };
+    let has_counters = holders.contains(&facts.view.node);
+    let describe = || server(facts, config, &keys, instances, has_counters);
+    match facts.scope {
+        Scope::Own => Some(describe()),
+        Scope::Served => has_counters.then(describe),
+        Scope::WithHolders(views) => {
+            let mut server = describe();
+            let answer = |holder: NodeId| match holder == facts.view.node {
+                true => (facts.view.name.clone(), HolderAnswer::Own),
+                false => (facts.state.name_of(holder), views.of(holder, &server.name)),
+            };
+            let answers = Vec::from_iter(holders.into_iter().map(answer));
+            server.add_holders(&facts.view.name, &answers);
+            Some(server)
+        }
     }
 }
 
 fn server(
     facts: &StatusInputs<'_>,
-    homes: &VipIndex<'_>,
     server: &VirtualServer,
+    keys: &[Key],
+    instances: Vec<String>,
+    has_counters: bool,
 ) -> status::VirtualServer {
-    let entrances = homes.of_server(server);
-    let keys: Vec<Key> = entrances.iter().map(|(at, _)| Key::new(*at, server)).collect();
-    let mut instances: Vec<_> =
-        entrances.iter().filter_map(|(_, name)| name.map(str::to_owned)).collect();
-    instances.dedup();
     let on_holder = instances.iter().find_map(|name| facts.down_on_holder(name));
     let real = |real: &RealServer| {
-        let load = load(&keys, server.destination(real.address), facts.loads);
-        let own = real_server(facts, server, real, load);
+        let load = load(keys, server.destination(real.address), &facts.loads);
+        let mut own = real_server(facts, server, real, load);
+        if let Some(load) = load.filter(|_| has_counters) {
+            own.counters.push(counters(facts, real.lb_kind.unwrap_or(server.lb_kind), load));
+        }
         match facts.checks.know_state(server, real) {
             true => own,
             false => unchecked(own, facts, server, real, on_holder),
@@ -97,6 +172,7 @@ fn server(
     status::VirtualServer {
         address: address(&server.service),
         forward: forward(server.lb_kind).to_owned(),
+        holders: None,
         instances,
         name: server.name(),
         ports: set.as_ref().map(|set| set.ports.iter().map(ToString::to_string).collect()),
@@ -144,9 +220,11 @@ fn real_server(
         },
         checks: server.checks_of(real).count(),
         configured_weight: real.weight,
+        counters: Vec::new(),
         down_for,
         forward: forward(real.lb_kind.unwrap_or(server.lb_kind)).to_owned(),
         inactive: load.map(|load| load.inactive),
+        on_holder: None,
         r#override: word.map(|word| word.to_string()),
         state: effective.state.name().to_owned(),
         up_for,
@@ -156,6 +234,17 @@ fn real_server(
             .get(&name)
             .filter(|_| effective.state == RealServerState::Failed)
             .cloned(),
+    }
+}
+
+fn counters(facts: &StatusInputs<'_>, forward: Forward, Load { traffic, .. }: Load) -> Counters {
+    let has_bytes = facts.loads.has_traffic;
+    Counters {
+        connections: traffic.connections,
+        director: facts.view.name.clone(),
+        in_bytes: has_bytes.then_some(traffic.in_bytes),
+        out_bytes: (has_bytes && forward == Forward::Nat).then_some(traffic.out_bytes),
+        read_ms: facts.loads.read_at.0 / 1_000_000,
     }
 }
 

@@ -368,6 +368,7 @@ impl Daemon {
             raft: self.raft.clone(),
             governor: self.governor.clone(),
             peers: Peers::new(self.dialer.clone(), self.raft.clone()),
+            holder_calls: Default::default(),
             identity: address.identity(),
             address,
             arbiter: self.cluster_file.as_ref().map(|file| file.arbiter.subscribe()),

@@ -15,6 +15,7 @@ use tonic::{Code, Status};
 
 use crate::api::errors::internal;
 use crate::api::grpc::control::ControlService;
+use crate::api::status::holder_views::holders_of;
 use crate::api::status::virtual_servers::load;
 
 type Count = Result<CountConnectionsResponse, Status>;
@@ -115,9 +116,7 @@ fn holders(state: &State, server: &VirtualServer) -> Option<BTreeSet<NodeId>> {
     let index = state.config.vip_index();
     let mut holders = BTreeSet::new();
     for home in index.of_server(server).into_iter().filter_map(|(_, instance)| instance) {
-        let shares = state.shares.get(home).into_iter().flat_map(|shares| shares.values());
-        let groups = shares.chain(state.groups.get(home));
-        let found = Vec::from_iter(groups.filter_map(|group| state.leases.get(group)?.holder));
+        let found = Vec::from_iter(holders_of(state, home));
         if found.is_empty() {
             return None;
         }
