@@ -32,6 +32,8 @@
 //! ```
 
 mod accepting;
+#[cfg(feature = "full")]
+pub mod balanced;
 mod binary;
 mod capture;
 pub mod cluster;

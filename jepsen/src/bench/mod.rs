@@ -1,6 +1,7 @@
 //! Reproducible benchmarks. Where a comparison makes sense, keepalived is measured in the same run.
 
 pub mod adverts;
+pub mod balanced_clients;
 pub mod balancing;
 pub mod checks;
 pub mod command;
@@ -30,9 +31,43 @@ mod usage;
 pub mod waiting_clients;
 pub mod writes;
 
+use std::path::Path;
 use std::time::Duration;
 
+use clap::ValueEnum;
+use leasehold_lab::vm::{Job, Kernel, has_module, inside};
 use leasehold_lab::{Result, nanos, now_ns, until};
+
+use crate::workload::pool::failed;
+
+/// Where connections end: on the holder, or on real servers behind one of the dataplanes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Rows {
+    Local,
+    Nftables,
+    Ipvs,
+}
+
+/// Whether this kernel has IPVS, or no other kernel is left to try.
+fn has_ipvs() -> bool {
+    has_module("ip_vs") || inside()
+}
+
+/// Runs `bench` with these words on a kernel that has both IPVS and nftables.
+fn run_emulated(binary: &Path, words: &str) -> Result<bool> {
+    let program = std::env::current_exe().map_err(failed("locating this program"))?;
+    let program = program.to_string_lossy();
+    // Daemons that start with a nice value keep it, and so leave the clients a share of the one CPU.
+    let argv = ["nice", "-n", "1", &program, "bench"].into_iter().chain(words.split(' '));
+    let env = vec![("LEASEHOLD_BIN".to_owned(), binary.display().to_string())];
+    Ok(Job { kernel: Kernel::Emulated, env, ..Job::new(argv) }.run()?.status == 0)
+}
+
+/// The values as the command line takes them.
+fn names(values: &[impl ValueEnum]) -> String {
+    let values = values.iter().filter_map(ValueEnum::to_possible_value);
+    Vec::from_iter(values.map(|value| value.get_name().to_owned())).join(",")
+}
 
 /// Waits for `span`.
 fn wait_out(span: Duration) -> Result<()> {

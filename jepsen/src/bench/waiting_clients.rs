@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Fault, Pair, Plan, Router, SOON, instance};
 use leasehold_lab::peers::firewall::FirewalledClient;
-use leasehold_lab::{Host, LabError, Process, Program, Result, Signal, nanos, now_ns, until};
+use leasehold_lab::{Host, LabError, Process, Program, Result, nanos, now_ns, until};
 
 use super::{spread, wait_out};
 
@@ -91,7 +91,7 @@ fn measure(mut cluster: Cluster, fault: Fault, returns: bool) -> Result<Times> {
     let fault_at = now_ns();
     std::thread::scope(|scope| {
         let times = scope.spawn(|| watch(clients.as_flattened(), fault_at));
-        inject(&cluster, fault)?;
+        fault.inject(&cluster, INSTANCE, 0)?;
         observer.wait_for(VIP, Some(second), SOON)?;
         if returns {
             cluster.daemon(0)?.wait(SOON)?;
@@ -102,16 +102,6 @@ fn measure(mut cluster: Cluster, fault: Fault, returns: bool) -> Result<Times> {
         }
         times.join().expect("the clients' watcher does not panic")
     })
-}
-
-fn inject(cluster: &Cluster, fault: Fault) -> Result<()> {
-    let holder = &cluster.nodes()[0];
-    let file = holder.data_dir.join("keepalived.conf");
-    if fault != Fault::Move || !file.exists() {
-        return fault.inject(cluster, INSTANCE, 0);
-    }
-    holder.host.run("sed", &["-i", "s/priority 150/priority 50/", &file.to_string_lossy()])?;
-    cluster.daemon(0)?.kill(Signal::SIGHUP)
 }
 
 fn watch(clients: &[Process], fault_at: u64) -> Result<Times> {

@@ -243,6 +243,7 @@ enum Line {
 enum CarriedForm {
     Arp,
     Tcp(u16),
+    Tickle(u16),
     Udp(u16),
     Other(u8),
 }

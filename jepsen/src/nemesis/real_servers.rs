@@ -12,7 +12,7 @@ use crate::history::Outcome;
 use crate::history::RealServerFault::{GracefulStop, Pause, PowerLoss, Restart, Stop};
 use crate::workload::document::Document;
 use crate::workload::editor::Editor;
-use crate::workload::pool::{Check, Pool, Replies, Schedule, wait_until_up};
+use crate::workload::pool::{Check, Pool, Replies, Schedule};
 
 /// The first instance's address on the real servers' network.
 pub(crate) const GATEWAY: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 9, 0, 254));
@@ -69,7 +69,7 @@ impl RealServers {
             // A client's unconditional write could undo the change.
             let paused = editor.clients.pause();
             edit(editor, |document| document.with_virtual_servers_of(&services))?;
-            wait_until_up(cluster, cluster.settled(&subjects[0].name)?, 4 * faults.len())?;
+            cluster.wait_for_real_servers(cluster.settled(&subjects[0].name)?, 4 * faults.len())?;
             drop(paused);
             let first_epoch = epoch();
             let mut trials = pool.run_trials(&mut servers, lan, &cluster.client, self.schedule)?;

@@ -9,7 +9,8 @@ use leasehold_jepsen::check::{OverallVerdict, Verdict};
 use leasehold_jepsen::history::Outcome;
 use leasehold_jepsen::nemesis::Kind;
 use leasehold_jepsen::run::{DiskKind, Profile, Report, Settings, run};
-use leasehold_lab::find_binary;
+use leasehold_lab::flows::NAT_PORT;
+use leasehold_lab::{Carried, find_binary};
 
 /// The seed fixes the faults and their parameters. Their exact timing still depends on the machine.
 const SEED: u64 = 7;
@@ -33,6 +34,15 @@ fn half_a_minute_of_chaos_violates_no_guarantee() {
     ];
     let report = assert_passes(&Settings { seconds: 30, ballast: 40, ..settings(3, &kinds) });
     assert!(installed(&report, &kinds) >= 3, "too few faults were injected");
+}
+
+#[test]
+fn balanced_clients_are_tickled_and_only_under_a_grant() {
+    let kinds = [Kind::Move, Kind::KillDaemon, Kind::StopBoth, Kind::IsolateHolder];
+    let report = assert_passes(&settings(3, &kinds));
+    let tickles = format!("of {}", Carried::Tickle(NAT_PORT));
+    let mut notes = report.judged.iter().flat_map(|(_, judged)| &judged.notes);
+    assert!(notes.any(|note| note.contains(&tickles)), "no frame {tickles} was judged");
 }
 
 #[test]

@@ -11,6 +11,7 @@ mod methods;
 mod nat;
 mod new_real_server;
 mod one_network;
+mod open_connections;
 mod overrides;
 mod realserver;
 mod returning_director;

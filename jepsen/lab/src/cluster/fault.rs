@@ -26,7 +26,7 @@ pub enum Fault {
     PartitionIn,
     /// kill -9 of all the leader's processes. The leader must not be the holder.
     KillLeader,
-    /// `leasehold move`.
+    /// `leasehold move`. For keepalived, a reload that lowers the preferred router's priority.
     Move,
     /// SIGTERM to the daemon.
     Terminate,
@@ -94,6 +94,11 @@ impl Fault {
                 let leader = cluster.leader().filter(|leader| *leader != holder);
                 let none = || LabError::Argument("no leader other than the holder".to_owned());
                 cluster.daemon(leader.ok_or_else(none)?)?.kill_tree()
+            }
+            Fault::Move if cluster.pair.is_some() => {
+                let file = cluster.nodes()[holder].data_dir.join("keepalived.conf");
+                host.run("sed", &["-i", "s/priority 150/priority 50/", &file.to_string_lossy()])?;
+                cluster.daemon(holder)?.kill(Signal::SIGHUP)
             }
             Fault::Move => {
                 let to = (0..cluster.nodes().len())

@@ -72,7 +72,7 @@ impl Pair {
 
 /// Adds the arguments that keepalived's service uses, with config and pid files in `directory`.
 pub(super) fn with_arguments(program: Program, directory: &Path) -> Program {
-    let mut program = program.args(["--dont-fork", "--log-console", "--log-detail", "--vrrp"]);
+    let mut program = program.args(["--dont-fork", "--log-console", "--log-detail"]);
     for (flag, name) in [("--use-file", "keepalived.conf")].into_iter().chain(PID_FILES) {
         program = program.arg(flag).arg(directory.join(name));
     }
@@ -83,6 +83,13 @@ impl Cluster {
     /// Two routers that run keepalived, and a client. Methods that call the product's CLI do not
     /// work on this cluster.
     pub fn pair(pair: Pair) -> Result<Cluster> {
+        let mut cluster = Cluster::pair_at_rest(pair)?;
+        (0..cluster.nodes.len()).try_for_each(|index| cluster.launch(index, &[]))?;
+        Ok(cluster)
+    }
+
+    /// Like [`pair`](Self::pair), before keepalived is started.
+    pub(crate) fn pair_at_rest(pair: Pair) -> Result<Cluster> {
         if !Path::new(KEEPALIVED).exists() {
             return Err(LabError::Missing {
                 program: "keepalived".to_owned(),
@@ -117,7 +124,6 @@ impl Cluster {
             });
         }
         cluster.pair = Some(pair);
-        (0..cluster.nodes.len()).try_for_each(|index| cluster.launch(index, &[]))?;
         Ok(cluster)
     }
 

@@ -90,6 +90,16 @@ impl Cluster {
         items(&entry["vips"]).all(is_bound).then_some(holder).ok_or("a VIP is not bound")
     }
 
+    /// Waits until the director has at least `count` real servers, and finds them all up.
+    pub fn wait_for_real_servers(&self, director: usize, count: usize) -> Result<()> {
+        self.wait_for("the real servers to be up", |this| {
+            let status = this.status(director)?;
+            let real = items(&status["virtual_servers"]).flat_map(|it| items(&it["real_servers"]));
+            let up: Vec<bool> = real.map(|server| server["state"] == "up").collect();
+            (up.len() >= count && !up.contains(&false)).then_some(())
+        })
+    }
+
     /// Polls `read` until its value `is_right`, and returns that value. The error has the last value.
     /// Status, events and metrics each follow a change in their own time.
     pub fn eventually<T: Debug>(

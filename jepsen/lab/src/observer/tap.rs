@@ -32,6 +32,8 @@ const VIPS_MAX: usize = 200;
 const EVERY_ETHERTYPE: u16 = 0x0003;
 const TCP: u8 = 6;
 const UDP: u8 = 17;
+const SYN: u8 = 0x02;
+const ACK: u8 = 0x10;
 
 /// A frame that a director sent with a VIP as its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,6 +53,8 @@ pub enum Carried {
     Arp,
     /// TCP, with the source port.
     Tcp(u16),
+    /// A TCP segment with the ACK flag whose two sequence numbers are zero.
+    Tickle(u16),
     Udp(u16),
     /// Another IP protocol, by its number.
     Other(u8),
@@ -61,6 +65,7 @@ impl fmt::Display for Carried {
         match self {
             Carried::Arp => f.write_str("ARP"),
             Carried::Tcp(port) => write!(f, "TCP from port {port}"),
+            Carried::Tickle(port) => write!(f, "tickles from port {port}"),
             Carried::Udp(port) => write!(f, "UDP from port {port}"),
             Carried::Other(number) => write!(f, "IP protocol {number}"),
         }
@@ -175,7 +180,10 @@ fn parse(_: usize, frame: &[u8], received_ns: u64) -> Option<(IpAddr, Frame)> {
 }
 
 fn carried(protocol: u8, packet: &[u8], header: usize) -> Carried {
+    let is_tickle = field(packet, header + 4) == Some([0; 8])
+        && packet.get(header + 13).is_some_and(|flags| flags & !SYN == ACK);
     match (protocol, field(packet, header).map(u16::from_be_bytes)) {
+        (TCP, Some(port)) if is_tickle => Carried::Tickle(port),
         (TCP, Some(port)) => Carried::Tcp(port),
         (UDP, Some(port)) => Carried::Udp(port),
         _ => Carried::Other(protocol),

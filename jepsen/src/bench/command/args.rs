@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use crate::bench::balanced_clients::Before;
 use crate::bench::balancing::{Change, Kind as Forwarding};
-use crate::bench::{checks, migration, overload, pair, real_servers, removal, rolling};
+use crate::bench::{Rows, checks, migration, overload, pair, real_servers, removal, rolling};
 use clap::{Subcommand, ValueEnum};
 use leasehold_lab::cluster::Fault;
 use leasehold_lab::peers::arbiter::Store;
@@ -49,15 +50,34 @@ pub enum Bench {
         #[arg(long, value_parser = fault_named)]
         fault: Vec<Fault>,
     },
-    /// Measure how long a waiting psql and a waiting HTTP client take to work again, beside keepalived
+    /// Measure what becomes of waiting clients when their director fails, beside keepalived
     WaitingClients {
+        /// Which tables to measure, comma-separated
+        #[arg(long, value_enum, value_delimiter = ',', default_value = "local,nftables,ipvs")]
+        rows: Vec<Rows>,
+        /// Runs of each local row
         #[arg(long, default_value_t = 3)]
         runs: usize,
     },
+    /// Count the connections that `mh` keeps through a power loss, and the entries of stray ACKs
+    Hashing {
+        /// What happens before the power loss, comma-separated
+        #[arg(long, value_enum, value_delimiter = ',',
+            default_values_t = Before::value_variants().to_vec())]
+        before: Vec<Before>,
+        /// Connections by DR; TUN and NAT get a tenth of them
+        #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u16).range(30..=10_000))]
+        connections: u16,
+    },
     /// Measure the cost and the speed of tickles with many open connections
     Connections {
-        #[arg(long, value_delimiter = ',', default_value = "0,10000,100000")]
-        connections: Vec<usize>,
+        #[arg(long, value_enum, default_value = "local")]
+        rows: Rows,
+        #[arg(long, value_delimiter = ',', default_value = "0,10000,100000",
+            value_parser = clap::value_parser!(u32).range(..=100_000))]
+        connections: Vec<u32>,
+        #[arg(long, default_value_t = 5)]
+        moves: usize,
     },
     /// Measure what clients see when one of two real servers fails, beside keepalived and HAProxy
     RealServers(real_servers::Options),
@@ -66,7 +86,7 @@ pub enum Bench {
     /// Measure the cost and the speed of ending the connections of a dead real server
     DeadServer {
         #[arg(long, value_delimiter = ',', default_value = "100,10000",
-            value_parser = clap::value_parser!(u16).range(1..=20_000))]
+            value_parser = clap::value_parser!(u16).range(1..=19_000))]
         connections: Vec<u16>,
     },
     /// Measure the faults of a pair with an arbiter, beside keepalived

@@ -6,12 +6,14 @@ mod args;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::bench::balanced_clients::{self, Before};
 use crate::bench::balancing::{BalancingCluster, Change, LoadResults as Served};
 use crate::bench::writes::{changes, narrow, upgrade};
 use crate::bench::{
-    adverts, checks, connections, convergence, crowd, durability, failover, flapping, headline,
-    idle, interfaces, migration, overload, pair, quorum, rates, real_servers, removal, renewals,
-    rolling, spread, steady, waiting_clients, writes,
+    Rows, adverts, checks, connections, convergence, crowd, durability, failover, flapping,
+    has_ipvs, headline, idle, interfaces, migration, names, overload, pair, quorum, rates,
+    real_servers, removal, renewals, rolling, run_emulated, spread, steady, waiting_clients,
+    writes,
 };
 use clap::ValueEnum;
 use leasehold_lab::cluster::Fault;
@@ -30,8 +32,11 @@ pub fn run(bench: Bench) -> Result<bool, LabError> {
             let faults = if fault.is_empty() { &Fault::ALL[..] } else { &fault };
             print_failover(binary, profile.name(), faults, runs, keepalived)
         }
-        Bench::WaitingClients { runs } => print_waiting_clients(&binary, runs),
-        Bench::Connections { connections } => print_connections(&binary, &connections),
+        Bench::WaitingClients { rows, runs } => print_waiting_clients(&binary, &rows, runs),
+        Bench::Hashing { before, connections } => print_hashing(&binary, &before, connections),
+        Bench::Connections { rows, connections, moves } => {
+            print_connections(&binary, rows, &connections, moves)
+        }
         Bench::RealServers(options) => real_servers::run(&binary, &options, print_line),
         Bench::Soak(options) => real_servers::soak::run(&binary, &options, print_line),
         Bench::DeadServer { connections } => print_dead_server(&binary, &connections),
@@ -103,15 +108,43 @@ fn print_headline(binary: PathBuf, runs: usize) -> Result<bool, LabError> {
     Ok(print_checks(binary, plan)? && is_exclusive)
 }
 
-fn print_waiting_clients(binary: &Path, runs: usize) -> Result<bool, LabError> {
-    println!("{}", waiting_clients::HEAD);
-    waiting_clients::run(binary, runs, |row| println!("{row}"))
+fn print_waiting_clients(binary: &Path, tables: &[Rows], runs: usize) -> Result<bool, LabError> {
+    let mut good = true;
+    for rows in tables {
+        good &= match rows {
+            Rows::Local => {
+                println!("{}", waiting_clients::HEAD);
+                waiting_clients::run(binary, runs, |row| println!("{row}"))?
+            }
+            Rows::Ipvs if !has_ipvs() => run_emulated(binary, "waiting-clients --rows=ipvs")?,
+            Rows::Nftables | Rows::Ipvs => balanced_clients::run(binary, *rows, print_line)?,
+        };
+        println!();
+    }
+    Ok(good)
 }
 
-fn print_connections(binary: &Path, counts: &[usize]) -> Result<bool, LabError> {
+fn print_hashing(binary: &Path, cases: &[Before], count: u16) -> Result<bool, LabError> {
+    if has_ipvs() {
+        return balanced_clients::hashing(binary, cases, count.into(), print_line);
+    }
+    run_emulated(binary, &format!("hashing --connections={count} --before={}", names(cases)))
+}
+
+fn print_connections(
+    binary: &Path,
+    rows: Rows,
+    counts: &[u32],
+    moves: usize,
+) -> Result<bool, LabError> {
+    if rows == Rows::Ipvs && !has_ipvs() {
+        let counts = Vec::from_iter(counts.iter().map(u32::to_string)).join(",");
+        let command = format!("connections --rows=ipvs --moves={moves} --connections={counts}");
+        return run_emulated(binary, &command);
+    }
     println!("{}", connections::HEAD);
     for (count, tickle) in counts.iter().flat_map(|count| [(*count, false), (*count, true)]) {
-        println!("{}", connections::run(binary, count, tickle)?);
+        println!("{}", connections::run(binary, rows, count as usize, tickle, moves)?);
     }
     Ok(true)
 }

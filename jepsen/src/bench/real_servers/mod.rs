@@ -8,13 +8,13 @@ use std::sync::Barrier;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use leasehold_lab::vm::{Job, Kernel, has_module, inside};
 use leasehold_lab::{LabError, Result, now_ns};
 
 use self::site::Site;
+use super::{has_ipvs, names, run_emulated};
 use crate::check::broken_promises;
 use crate::history::{Fate, Nanos, RealServerTrial};
-use crate::workload::pool::{Schedule, failed};
+use crate::workload::pool::Schedule;
 
 const HEAD: &str = "| balancer | fault | failed requests | longest wait | UDP flow | \
     waiting client | sending client | downloading client |\n\
@@ -85,7 +85,7 @@ impl Balancer {
 /// If a balancer does not start, or a fault does not take effect.
 pub fn run(binary: &Path, options: &Options, mut report: impl FnMut(&str)) -> Result<bool> {
     let rows = if options.rows.is_empty() { Balancer::value_variants() } else { &options.rows };
-    let is_here = |row: &Balancer| !row.needs_ipvs() || has_module("ip_vs") || inside();
+    let is_here = |row: &Balancer| !row.needs_ipvs() || has_ipvs();
     let (here, emulated): (Vec<_>, Vec<_>) = rows.iter().copied().partition(is_here);
     if !options.no_head {
         report(HEAD);
@@ -103,7 +103,9 @@ pub fn run(binary: &Path, options: &Options, mut report: impl FnMut(&str)) -> Re
             report(&line);
         }
     }
-    Ok((emulated.is_empty() || run_emulated(binary, &emulated, options.rate)?) && is_good)
+    let command =
+        format!("real-servers --no-head --rate={} --rows={}", options.rate, names(&emulated));
+    Ok((emulated.is_empty() || run_emulated(binary, &command)?) && is_good)
 }
 
 /// Measures side by side, once every balancer has started.
@@ -120,19 +122,6 @@ fn measure(binary: &Path, balancers: &[Balancer], rate: u32) -> Vec<Result<Vec<R
         let ended = threads.into_iter().map(|thread| thread.join());
         ended.map(|end| end.unwrap_or_else(|panic| std::panic::resume_unwind(panic))).collect()
     })
-}
-
-/// Runs this command again on a kernel that has both IPVS and nftables.
-fn run_emulated(binary: &Path, balancers: &[Balancer], rate: u32) -> Result<bool> {
-    let program = std::env::current_exe().map_err(failed("locating this program"))?;
-    let values = balancers.iter().filter_map(Balancer::to_possible_value);
-    let rows = values.map(|value| format!("--rows={}", value.get_name()));
-    // Daemons that start with a nice value keep it, and so leave the clients a share of the one CPU.
-    let words =
-        ["nice", "-n", "1", &program.to_string_lossy(), "bench", "real-servers"].map(str::to_owned);
-    let argv = words.into_iter().chain(rows).chain([format!("--rate={rate}"), "--no-head".into()]);
-    let env = vec![("LEASEHOLD_BIN".to_owned(), binary.display().to_string())];
-    Ok(Job { kernel: Kernel::Emulated, env, ..Job::new(argv) }.run()?.status == 0)
 }
 
 fn row(balancer: Balancer, trial: &RealServerTrial) -> String {

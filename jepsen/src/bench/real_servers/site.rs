@@ -12,9 +12,7 @@ use super::Balancer;
 use crate::history::RealServerFault::{self, GracefulStop, PowerLoss, Restart, Stop};
 use crate::history::RealServerTrial;
 use crate::workload::pool::server::Server;
-use crate::workload::pool::{
-    Check, Pool, Replies, Schedule, Service, address_on, clients, failed, wait_until_up,
-};
+use crate::workload::pool::{Check, Pool, Replies, Schedule, Service, address_on, clients, failed};
 
 const FAULTS: [RealServerFault; 4] = [Stop, Restart, GracefulStop, PowerLoss];
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
@@ -93,7 +91,7 @@ impl Site {
             Front::Leasehold(cluster) => {
                 let check = Check::known_to(binary, client)?;
                 cluster.apply("toml", &leasehold(balancer, vip, replies, &pool, check))?;
-                wait_until_up(cluster, cluster.settled("VI_1")?, 4 * FAULTS.len())?;
+                cluster.wait_for_real_servers(cluster.settled("VI_1")?, 4 * FAULTS.len())?;
             }
             Front::Rival { .. } if balancer.is_haproxy() => {
                 _haproxy = Some(haproxy(host, &pool, balancer == Balancer::HaproxyTuned)?);

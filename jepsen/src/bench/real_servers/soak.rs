@@ -12,7 +12,7 @@ use super::seconds;
 use crate::history::{Fate, Requests};
 use crate::workload::pool::clients::{self, Activity, Client};
 use crate::workload::pool::server::Server;
-use crate::workload::pool::{Check, address_on, wait_until_up};
+use crate::workload::pool::{Check, address_on};
 
 const HEAD: &str = "| seconds | real servers | frames dropped | broken connections | failed requests \
     | longest wait | alerts | real-server events | VIP moved |\n\
@@ -108,7 +108,8 @@ fn balance(
         check.virtual_server(SERVICE, &addresses, "source_nat = true")
     );
     cluster.apply("toml", &config)?;
-    (0..cluster.nodes().len()).try_for_each(|nth| wait_until_up(cluster, nth, addresses.len()))?;
+    (0..cluster.nodes().len())
+        .try_for_each(|nth| cluster.wait_for_real_servers(nth, addresses.len()))?;
     cluster.settled(INSTANCE)?;
     Ok(servers)
 }

@@ -10,7 +10,6 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
-use leasehold_lab::cluster::Cluster;
 use leasehold_lab::{Host, LabError, Lan, Result, Scratch};
 
 use self::server::Server;
@@ -160,17 +159,6 @@ impl Check {
              real_server = [{entries}]\n"
         )
     }
-}
-
-/// Waits until the director has at least `count` real servers, and finds them all up.
-pub(crate) fn wait_until_up(cluster: &Cluster, director: usize, count: usize) -> Result<()> {
-    cluster.wait_for("the real servers to be up", |this| {
-        let status = this.status(director)?;
-        let services = status["virtual_servers"].as_array()?.iter();
-        let real = services.filter_map(|service| service["real_servers"].as_array()).flatten();
-        let up: Vec<bool> = real.map(|server| server["state"] == "up").collect();
-        (up.len() >= count && !up.contains(&false)).then_some(())
-    })
 }
 
 /// The address of `host` that has the family of `vip`.
