@@ -53,32 +53,44 @@ pub(crate) fn suspended<T>(change: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Switches on the sysctls that are `needed`, unless they would affect `others`, and restores the
-/// rest. Returns a warning for each that could not be set.
-pub(crate) fn reconcile(needed: Expiry, others: Expiry, record: &mut ServiceRecord) -> Vec<String> {
+/// Switches `expire_nodest_conn` on if it `is_needed`, unless that `affects_others`, and restores it
+/// otherwise. Returns a warning if it could not be set.
+pub(crate) fn reconcile_nodest_conn(
+    is_needed: bool,
+    affects_others: bool,
+    record: &mut ServiceRecord,
+) -> Option<String> {
     let mut is_ours = lock();
-    let connections = set(Owned::ExpireNodestConn, needed.nodest_conn, others.nodest_conn, record);
+    let result = set(Owned::ExpireNodestConn, is_needed, affects_others, record);
     *is_ours = record.has(Owned::ExpireNodestConn);
-    let templates =
-        set(Owned::ExpireTemplates, needed.quiescent_template, others.quiescent_template, record);
-    let results = [
-        (connections, NODEST_CONN, "the clients of a dead real server are not told or moved"),
-        (templates, QUIESCENT_TEMPLATE, "persistent clients keep using drained real servers"),
-    ];
-    let warnings = results.into_iter().filter_map(|(result, sysctl, effect)| {
-        Some(format!(
-            "{sysctl} was not changed: {}; while this sysctl is 0, {effect}; set it to 1 if that \
-             suits all services on this machine",
-            result.err()?
-        ))
-    });
-    warnings.collect()
+    let effect = "the clients of a dead real server are not told or moved";
+    result.err().map(|error| warning(NODEST_CONN, &error, effect))
+}
+
+/// The same for `expire_quiescent_template`.
+pub(crate) fn reconcile_quiescent_template(
+    is_needed: bool,
+    affects_others: bool,
+    record: &mut ServiceRecord,
+) -> Option<String> {
+    let result = set(Owned::ExpireTemplates, is_needed, affects_others, record);
+    let effect = "persistent clients keep using drained real servers";
+    result.err().map(|error| warning(QUIESCENT_TEMPLATE, &error, effect))
+}
+
+fn warning(sysctl: IpvsSwitch, error: &io::Error, effect: &str) -> String {
+    format!(
+        "{sysctl} was not changed: {error}; while this sysctl is 0, {effect}; set it to 1 if that \
+         suits all services on this machine"
+    )
 }
 
 /// Switches off the sysctls that we switched on. Call it before the last services are removed.
 pub fn restore(record: &mut ServiceRecord) {
-    for warning in reconcile(Expiry::default(), Expiry::default(), record) {
-        tracing::debug!("{warning}");
+    for reconcile in [reconcile_nodest_conn, reconcile_quiescent_template] {
+        if let Some(warning) = reconcile(false, false, record) {
+            tracing::debug!("{warning}");
+        }
     }
 }
 

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::Command;
 
 use leasehold_dataplane_core::service::{
-    Drains, Existing, ExistingServer, Expiry, Key, Load, Loads, Op, Put, Removals, Server,
-    Settings, Stickiness, Sync, Table, Traffic, diff,
+    Drains, Existing, ExistingServer, Key, Load, Loads, Op, Put, Removals, Server, Settings,
+    Stickiness, Sync, Table, Traffic, diff,
 };
 use leasehold_ipvs::{
     Checksum, Client, Destination, DestinationStatus, Encapsulation, Error, Flags, Persistence,
@@ -76,19 +76,17 @@ impl Ipvs {
             let key = key(status.service.id);
             !record.keys().contains(&key) && !handover::is_filler(key)
         });
-        let affects_others = Expiry {
-            nodest_conn: !others.is_empty(),
-            quiescent_template: others.iter().any(|status| status.service.persistence.is_some()),
-        };
+        let mut warnings = Vec::from_iter(expiry::reconcile_quiescent_template(
+            table.values().any(|service| service.settings.persistence.is_some()),
+            others.iter().any(|status| status.service.persistence.is_some()),
+            record,
+        ));
+        // That sysctl decides whether a failed server must be removed.
+        self.removals.sysctls = expiry::read();
         let served = || table.iter().filter(|(_, service)| expiring.contains(&service.group));
         let obstacle = served().find(|(key, service)| self.removals.forbids_expiry(**key, service));
-        let needed = Expiry {
-            nodest_conn: served().next().is_some() && obstacle.is_none(),
-            quiescent_template: table
-                .values()
-                .any(|service| service.settings.persistence.is_some()),
-        };
-        let mut warnings = expiry::reconcile(needed, affects_others, record);
+        let is_needed = served().next().is_some() && obstacle.is_none();
+        warnings.extend(expiry::reconcile_nodest_conn(is_needed, !others.is_empty(), record));
         warnings.extend(obstacle.map(|(key, _)| {
             format!(
                 "expire_nodest_conn is not switched on while a real server of {key} is down, because \
