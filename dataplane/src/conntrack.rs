@@ -129,7 +129,7 @@ fn search(
         return Ok(loads);
     }
     let writer = Socket::new(NETLINK_NETFILTER)?;
-    dump(|flow, header, entry| {
+    dump(Vec::new(), |flow, header, entry| {
         if let Some(server) = flow.real_server(&table.borrow()) {
             if entry.iter().any(has_reply) {
                 loads.replied.insert(server.0);
@@ -157,16 +157,18 @@ fn search(
     Ok(loads)
 }
 
-/// Passes each flow to `each`, until that breaks off.
+/// Passes the flows to `each`, until that breaks off. Newer kernels spare us those that are not
+/// translated.
 pub(crate) fn read(mut each: impl FnMut(Flow) -> io::Result<ControlFlow<()>>) -> io::Result<()> {
-    dump(|flow, _, _| each(flow))
+    dump(vec![ConntrackAttribute::CtaStatus(Status::DstNat)], |flow, _, _| each(flow))
 }
 
 fn dump(
+    filter: Vec<ConntrackAttribute>,
     mut each: impl FnMut(Flow, NetfilterHeader, Vec<ConntrackAttribute>) -> io::Result<ControlFlow<()>>,
 ) -> io::Result<()> {
     let all_families = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, 0);
-    let dump = NetfilterMessage::new(all_families, ConntrackMessage::Get(Vec::new()));
+    let dump = NetfilterMessage::new(all_families, ConntrackMessage::Get(filter));
     request(&Socket::new(NETLINK_NETFILTER)?, dump, NLM_F_DUMP, |message| {
         let message = message?;
         if let NetfilterMessageInner::Conntrack(ConntrackMessage::New(entry)) = message.inner

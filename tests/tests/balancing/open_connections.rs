@@ -48,6 +48,22 @@ fn they_learn_of_it_over_ipv6_too() -> Result<()> {
 }
 
 #[test]
+fn a_lone_director_tells_those_that_its_own_restart_has_broken() -> Result<()> {
+    let plan = Plan { directors: 1, profile: profile(), ..Plan::new(find_binary()?) };
+    let mut site = Site::leasehold(&plan, Layout::new("nftables", &[SourceNat]))?;
+    for fault in [Fault::KillDaemon, Fault::Terminate] {
+        let clients = site.open(|_| Load::mixed(COUNT))?;
+        fault.inject(&site.cluster, "VI_1", 0)?;
+        site.restart_first(Duration::from_secs(1))?;
+        site.settle()?;
+        let fates = &site.exchange(Duration::from_secs(2), &clients)?[0];
+        assert_told(fates, &fault.name());
+        assert!(fates.total().told > 0, "the director resets the downloads while it has no rules");
+    }
+    Ok(())
+}
+
+#[test]
 fn they_are_told_or_live_by_hashing_or_by_sync_with_ipvs() -> Result<()> {
     with_module("ip_vs", || {
         let services = vec![(Nat, "rr"), (Direct, "mh")];

@@ -94,6 +94,9 @@ pub struct Service {
     /// The VIP and port from which no refusal of a SYN may reach a client, because the client's
     /// repeated SYN will find another server.
     pub hides_refusals_at: Option<SocketAddr>,
+    /// The nftables balancer sets this for the first seconds, in which the former holder's clients are
+    /// tickled.
+    pub is_new: bool,
 }
 
 /// A real server that has weight 0, and so gets no new connections.

@@ -4,13 +4,14 @@
 //! chosen at the first packet of a connection: by round robin, by weighted round robin, or by a
 //! hash of the client's address that is the same on every director.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 use std::net::SocketAddr;
 
 use leasehold_model::{Family, Forward, PortSet};
 
 use super::port_lookups::PortLookups;
+use super::removals::has_tcp;
 use super::{Key, Server, Service, Settings, Table};
 
 /// The chain that finds a packet's service.
@@ -171,8 +172,32 @@ fn chains(table: &Table) -> BTreeMap<String, String> {
     }
     if let Some(rules) = chains.get_mut(SERVICES) {
         lookups.rules("", "vmap").for_each(|rule| line(rules, &rule));
+        chains.extend(early_replies(table));
     }
     chains
+}
+
+/// A chain that drops what the real servers of new services send on connections that this host does not
+/// know yet. Such a segment would make a conntrack entry without NAT. The client's next segment would
+/// then get another source port, and could hang on another connection of that client.
+fn early_replies(table: &Table) -> Option<(String, String)> {
+    let mut sources: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    let is_new = |(key, service): &(&Key, &Service)| service.is_new && has_tcp(**key, service);
+    for server in table.iter().filter(is_new).flat_map(|(_, service)| &service.servers) {
+        let address = server.address.ip();
+        let ip = header(Family::of(address));
+        let (key, element) = match server.address.port() {
+            0 => (format!("{ip} saddr"), address.to_string()),
+            port => (format!("{ip} saddr . tcp sport"), format!("{address} . {port}")),
+        };
+        sources.entry(key).or_default().insert(element);
+    }
+    let rule = |(key, elements)| {
+        format!("ct state new tcp flags & syn == 0 {key} {} drop\n", set(elements))
+    };
+    let rules: String = sources.iter().map(rule).collect();
+    let chain = format!("type filter hook forward priority 0\n{rules}");
+    (!rules.is_empty()).then(|| ("early-replies".to_owned(), chain))
 }
 
 /// A chain that no packet reaches. When the last translating rule goes, the kernel may stop tracking

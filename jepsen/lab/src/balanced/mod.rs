@@ -156,7 +156,8 @@ impl Site {
         if self.is_leasehold { Ok(()) } else { self.wait_for_ipvs(count) }
     }
 
-    fn restart_first(&mut self, pause: Duration) -> Result<()> {
+    /// Waits until the first director has ended, and starts it again after `pause`.
+    pub fn restart_first(&mut self, pause: Duration) -> Result<()> {
         let daemon = self.cluster.daemon(0)?;
         until("the first director's processes to end", SOON, || {
             daemon.tree().is_empty().then_some(())

@@ -34,6 +34,15 @@ fn weighted_servers_are_interleaved_evenly() {
 }
 
 #[test]
+fn only_a_new_service_drops_the_early_replies_of_its_servers() {
+    let mut table = nat(&[("10.1.0.1:80", 1)]);
+    assert!(!ruleset("t", &table).contains("drop"));
+    table.values_mut().for_each(|service| service.is_new = true);
+    let rule = "ct state new tcp flags & syn == 0 ip saddr . tcp sport { 10.1.0.1 . 80 } drop";
+    assert!(ruleset("t", &table).contains(rule));
+}
+
+#[test]
 fn large_weights_use_random_selection() {
     let text = ruleset("t", &nat(&[("10.1.0.1:80", 1999), ("10.1.0.2:80", 1)]));
     let choice = "numgen random mod 2000 vmap { 0-1998 : goto s-t_10.0.0.1_80/10.1.0.1_80, \

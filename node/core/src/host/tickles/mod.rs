@@ -60,7 +60,8 @@ impl ConnectionKind {
         })
     }
 
-    fn is_listed(self, state: &State) -> bool {
+    #[must_use]
+    pub fn is_listed(self, state: &State) -> bool {
         self.may_exist(state) && state.config.global.tickle.unwrap_or(true)
     }
 
@@ -142,7 +143,8 @@ impl Tickles {
         if self.kind.may_exist(state) {
             self.index_vips(state, taken);
         }
-        self.departed.extend(before.keys());
+        // Local connections are listed when they are reset.
+        self.departed.extend(before.keys().filter(|_| self.kind == ConnectionKind::Balanced));
         self.departed
             .retain(|vip| self.holders.contains_key(vip) && !self.served.contains_key(vip));
         self.delayed.retain(|vip, _| self.served.contains_key(vip));

@@ -63,5 +63,6 @@ pub(crate) struct Cluster {
     pub(crate) list_recipients: Vec<NodeId>,
     /// The peers that get the list of its balanced connections.
     pub(crate) balanced_recipients: Vec<NodeId>,
-    pub(crate) dataplane: Dataplane,
+    /// `None` if balanced connections are not listed.
+    pub(crate) balancer: Option<Dataplane>,
 }

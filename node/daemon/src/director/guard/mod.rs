@@ -8,6 +8,7 @@
 //! the addresses. This way a failover need not wait for the ttl. If the guard is killed too, the
 //! fence still closes at its deadlines.
 
+mod lists;
 mod lock;
 mod message;
 pub(crate) mod pipe;
@@ -32,6 +33,7 @@ pub use lock::wait_for_predecessor;
 
 use crate::member::saved_outages;
 use crate::support::paths::services_journal;
+use lists::LastLists;
 use message::{Cleanup, Line};
 use watchdog::Watchdog;
 
@@ -106,8 +108,11 @@ pub fn run(settings: &Settings) -> anyhow::Result<()> {
     // All open leases have the same deadline.
     let deadline = cleanup.held.keys().find_map(|group| gate.as_ref()?.deadline(*group).ok()?);
     let closed = deadline.map(|deadline| deadline.min(boot_now()));
-    finish(gate.as_mut(), identity, &cleanup, &services, watchdog)?;
+    let lists = LastLists::new(&cleanup);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(finish(gate.as_mut(), identity, &cleanup, &lists, &services, watchdog))?;
     saved_outages::save_fence_closed(&settings.data_dir, node.incarnation, closed);
+    runtime.block_on(lists.save(&settings.data_dir));
     Ok(())
 }
 
@@ -195,61 +200,59 @@ fn wait_until_gone(handle: std::os::fd::BorrowedFd<'_>) -> anyhow::Result<()> {
 /// Cleans up after the dead daemon. Logs only at the end, because writing to the log may block.
 ///
 /// The watchdog stays armed until this machine can't send traffic from any VIP.
-fn finish(
+async fn finish(
     gate: Option<&mut Gate>,
     identity: Identity,
     cleanup: &Cleanup,
+    lists: &LastLists,
     services: &Path,
     watchdog: Option<Watchdog>,
 ) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    runtime.block_on(async {
-        let results = match gate {
-            // A witness has no addresses and no leases.
-            None if cleanup.vips.is_empty() && cleanup.held.is_empty() => {
-                disarm(watchdog);
-                report::notify_peers(identity, cleanup).await
-            }
-            None => {
-                unbind(None, cleanup).await?;
-                disarm(watchdog);
-                clear(services)?;
-                send_farewells(cleanup);
-                report::notify_peers(identity, cleanup).await
-            }
-            Some(gate) => {
-                gate.close_all().context("guard: closing the fence")?;
-                disarm(watchdog);
-                send_farewells(cleanup);
-                // The fence is closed, so it is safe to release the leases before unbinding, which
-                // may be slow.
-                let results = report::notify_peers(identity, cleanup).await;
-                unbind(Some(gate), cleanup).await?;
-                clear(services)?;
-                results
-            }
-        };
-        tracing::warn!(
-            leases = cleanup.held.len(),
-            "the daemon died or hung, and the guard has cleaned up after it"
-        );
-        for (peer, outcome) in results {
-            match outcome {
-                Ok(()) => tracing::info!(
+    let results = match gate {
+        // A witness has no addresses and no leases.
+        None if cleanup.vips.is_empty() && cleanup.held.is_empty() => {
+            disarm(watchdog);
+            report::notify_peers(identity, cleanup, lists).await
+        }
+        None => {
+            unbind(None, cleanup).await?;
+            disarm(watchdog);
+            clear(services)?;
+            send_farewells(cleanup);
+            report::notify_peers(identity, cleanup, lists).await
+        }
+        Some(gate) => {
+            gate.close_all().context("guard: closing the fence")?;
+            disarm(watchdog);
+            send_farewells(cleanup);
+            // The fence is closed, so it is safe to release the leases before unbinding, which
+            // may be slow.
+            let results = report::notify_peers(identity, cleanup, lists).await;
+            unbind(Some(gate), cleanup).await?;
+            clear(services)?;
+            results
+        }
+    };
+    tracing::warn!(
+        leases = cleanup.held.len(),
+        "the daemon died or hung, and the guard has cleaned up after it"
+    );
+    for (peer, outcome) in results {
+        match outcome {
+            Ok(()) => tracing::info!(
+                member = %peer,
+                "notified a member that this node's daemon is dead"
+            ),
+            Err(error) => {
+                tracing::warn!(
                     member = %peer,
-                    "notified a member that this node's daemon is dead"
-                ),
-                Err(error) => {
-                    tracing::warn!(
-                        member = %peer,
-                        %error,
-                        "could not notify a member that this node's daemon is dead"
-                    );
-                }
+                    %error,
+                    "could not notify a member that this node's daemon is dead"
+                );
             }
         }
-        Ok(())
-    })
+    }
+    Ok(())
 }
 
 /// Sends adverts of priority 0, so that plain VRRP routers need not wait for their timeout.

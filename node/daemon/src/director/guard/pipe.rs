@@ -103,7 +103,9 @@ impl GuardPipe {
                 peers,
                 list_recipients: recipients(ConnectionKind::Local),
                 balanced_recipients: recipients(ConnectionKind::Balanced),
-                dataplane: state.config.global.dataplane,
+                balancer: ConnectionKind::Balanced
+                    .is_listed(state)
+                    .then_some(state.config.global.dataplane),
             };
             if cluster != self.sent.cluster {
                 self.sent.cluster = cluster.clone();

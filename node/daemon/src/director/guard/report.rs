@@ -5,20 +5,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::anyhow;
-use futures::FutureExt;
 use leasehold_model::NodeId;
-use leasehold_node_core::host::tickles::ConnectionKind;
 use leasehold_node_lease::lease_name;
 use leasehold_proto::peer::DaemonDiedRequest;
 use leasehold_proto::peer::lease_client::LeaseClient;
 use leasehold_raft::Peer;
 use leasehold_raft::identity::Identity;
-use leasehold_raft::network::into_transport;
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
+use super::lists::LastLists;
 use super::message::Cleanup;
-use crate::director::tickles::exchange::{list_open, send_once};
 use crate::member::dial::{Dialer, read_sources};
 
 /// The time limit for notifying the peers. By then the cluster has detected the failure anyway.
@@ -33,9 +30,12 @@ fn handshake_limit(hung_after: Duration) -> Duration {
 pub(super) type PeerResults = Vec<(String, anyhow::Result<()>)>;
 
 /// Calls all peers in parallel. If the daemon was the leader, the first peer reached is asked to
-/// stand for election at once, which saves the election timeout. The directors then get the lists of
-/// this host's connections, so that the next holder can tickle the newest ones too.
-pub(super) async fn notify_peers(identity: Identity, cleanup: &Cleanup) -> PeerResults {
+/// stand for election at once, which saves the election timeout. The directors then get the `lists`.
+pub(super) async fn notify_peers(
+    identity: Identity,
+    cleanup: &Cleanup,
+    lists: &LastLists,
+) -> PeerResults {
     // Don't use a VIP as the source address: the VIPs are still bound, but the fence drops their
     // traffic.
     let sources = read_sources(|bound| cleanup.vips.contains(&bound.address));
@@ -45,16 +45,7 @@ pub(super) async fn notify_peers(identity: Identity, cleanup: &Cleanup) -> PeerR
     let mut calls = JoinSet::new();
     // True once a peer was asked to stand for election, or if no election is needed.
     let asked = Arc::new(AtomicBool::new(!cleanup.cluster.leading));
-    let cluster = &cleanup.cluster;
-    // A list is made when it is first awaited, which is after a release.
-    let lists = [
-        (ConnectionKind::Local, &cluster.list_recipients),
-        (ConnectionKind::Balanced, &cluster.balanced_recipients),
-    ]
-    .map(|(kind, to)| {
-        (kind, to, list_open(kind, cluster.dataplane, cleanup.vips.clone()).shared())
-    });
-    for (node, Peer { name, address }) in cluster.peers.iter().cloned() {
+    for (node, Peer { name, address }) in cleanup.cluster.peers.iter().cloned() {
         let request = DaemonDiedRequest {
             node: dialer.identity.node().0,
             released: cleanup.held.clone().into_iter().map(lease_name).collect(),
@@ -62,15 +53,11 @@ pub(super) async fn notify_peers(identity: Identity, cleanup: &Cleanup) -> PeerR
             stand_for_election: false,
         };
         let call = notify_peer(dialer.clone(), node, address, handshake, request, asked.clone());
-        let lists =
-            lists.iter().filter(|(_, to, _)| to.contains(&node) && !cleanup.held.is_empty());
-        let lists = Vec::from_iter(lists.map(|(kind, _, list)| (*kind, list.clone())));
+        let lists = lists.clone();
         calls.spawn(async move {
             let notified = call.await;
             if let Ok(channel) = &notified {
-                for (kind, list) in lists {
-                    send_once(kind, into_transport(channel.clone()), list.await).await;
-                }
+                lists.send_to(node, channel).await;
             }
             (name, notified.map(drop))
         });

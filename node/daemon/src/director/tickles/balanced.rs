@@ -14,12 +14,14 @@ use leasehold_node_core::host::tickles::{ByVip, CONNECTIONS_MAX, ConnectionKind,
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
-use super::exchange::LAST_SCAN_WITHIN;
 use super::{Handled, Inputs, Tickler, cpu_time};
 use crate::support::{priority, thread};
 
 /// A scan that takes longer is given up, and the earlier lists stay.
 const SCAN_WITHIN: Duration = Duration::from_secs(5);
+
+/// How long a daemon that stops, or its guard, waits for its last scan.
+pub(crate) const LAST_SCAN_WITHIN: Duration = Duration::from_secs(2);
 
 /// What the services thread tells this thread.
 pub(crate) struct FromServices {

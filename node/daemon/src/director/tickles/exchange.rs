@@ -1,17 +1,13 @@
 //! Carries the lists of connections between directors, apart from Raft's connections.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_dataplane::connection_tables::ConnectionTable;
-use leasehold_dataplane::connections;
 use leasehold_dataplane::tickle::{ClientConnection, decode, encode};
-use leasehold_model::{Dataplane, NodeId, Role};
-use leasehold_node_core::host::tickles::{
-    ByVip, CONNECTIONS_MAX, ConnectionKind, Tickles, Version, by_vip,
-};
+use leasehold_model::{NodeId, Role};
+use leasehold_node_core::host::tickles::{ByVip, ConnectionKind, Tickles, Version};
 use leasehold_node_lease::calling_node;
 use leasehold_proto::peer::tickles_client::TicklesClient;
 use leasehold_proto::peer::{ConnectionList, ConnectionLists, StoreResponse, tickles_server};
@@ -27,9 +23,6 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a daemon that stops, or its guard, waits for its last lists to arrive.
 const LAST_CALL_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// How long they wait for their last scan of the balanced connections.
-pub(super) const LAST_SCAN_WITHIN: Duration = Duration::from_millis(500);
 
 /// Sends each other director the lists that it lacks, with one call at a time.
 pub(super) struct ListSender {
@@ -100,32 +93,9 @@ impl ListSender {
     }
 }
 
-/// For the guard: the connections that this host has on `vips`. After a failure there is no list, so
-/// the other directors keep the lists that they have.
-pub(crate) async fn list_open(
-    kind: ConnectionKind,
-    dataplane: Dataplane,
-    vips: BTreeSet<IpAddr>,
-) -> ConnectionLists {
-    let list = move || {
-        let found = match kind {
-            ConnectionKind::Local => connections::with_clients(&vips, CONNECTIONS_MAX).ok(),
-            ConnectionKind::Balanced => ConnectionTable::of(dataplane)
-                .clients(&vips, CONNECTIONS_MAX, LAST_SCAN_WITHIN)
-                .ok(),
-        };
-        let lists = by_vip(found.unwrap_or_default());
-        message(lists.iter().map(|(vip, connections)| (*vip, connections.as_slice())))
-    };
-    tokio::task::spawn_blocking(list).await.unwrap_or_default()
-}
-
 /// For the guard. If this fails, the other directors have the lists of the last scan.
-pub(crate) async fn send_once(
-    kind: ConnectionKind,
-    transport: Transport,
-    message: ConnectionLists,
-) {
+pub(crate) async fn send_once(kind: ConnectionKind, transport: Transport, lists: &ByVip) {
+    let message = message(lists.iter().map(|(vip, connections)| (*vip, connections.as_slice())));
     if !message.lists.is_empty() {
         let _ = tokio::time::timeout(LAST_CALL_TIMEOUT, store(kind, transport, message)).await;
     }

@@ -7,7 +7,7 @@
 pub(crate) mod balanced;
 pub(crate) mod exchange;
 pub(crate) mod local;
-mod saved;
+pub(crate) mod saved;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -82,8 +82,7 @@ impl Tickler {
 
     /// Waits for an event, and handles it. Cancelling this loses nothing.
     async fn handle_next(&mut self, may_tickle: bool) -> Handled {
-        let awaits_release =
-            self.kind == ConnectionKind::Balanced && !self.tickles.departed().is_empty();
+        let awaits_release = !self.tickles.departed().is_empty();
         tokio::select! {
             biased;
             Ok(()) = self.inputs.holding.taken.changed() => {
@@ -136,9 +135,10 @@ impl Tickler {
     }
 
     fn tickle_due(&mut self) {
+        let are_balanced = self.kind == ConnectionKind::Balanced;
         for (vip, connections) in self.tickles.take_due(boot_now()) {
             if let Some(interface) = self.interface_if_open(vip)
-                && let Err(error) = tickle::send(&interface, &connections)
+                && let Err(error) = tickle::send(&interface, &connections, are_balanced)
             {
                 // The VIP may just have left. Otherwise the next round tries again.
                 tracing::debug!(%vip, %error, "could not tickle clients");

@@ -14,7 +14,7 @@ fn file(kind: ConnectionKind) -> SavedFile {
     }
 }
 
-pub(super) fn save<'a>(
+pub(crate) fn save<'a>(
     kind: ConnectionKind,
     data_dir: &Path,
     lists: impl Iterator<Item = (IpAddr, &'a [ClientConnection])>,

@@ -63,12 +63,16 @@ impl ControlService {
         } else {
             let table = ConnectionTable::of(state.config.global.dataplane);
             let port_set = server.port_set();
+            let is_persistent = server.persistence.is_some();
             let read = move || {
                 let mut open = 0;
                 let read = table.read(Duration::MAX, |flow| {
                     let is_own =
                         keys.iter().any(|key| flow.is_of(*key, port_set.as_ref(), address));
-                    open += u64::from(is_own && flow.is_open_connection());
+                    // With persistence, a flow of a firewall mark keeps its own port.
+                    let has_port =
+                        is_persistent || [0, flow.translated.port()].contains(&address.port());
+                    open += u64::from(is_own && has_port && flow.is_open_connection());
                     ControlFlow::Continue(())
                 });
                 read.map(|()| open)
