@@ -75,7 +75,7 @@ impl View {
                 tokio::spawn(self.holder_calls.clone().run(holder, wait, answer));
             }
         }
-        self.holder_calls.answers(&holders).await
+        self.holder_calls.answers(&holders, wait).await
     }
 
     fn wait_for_holders(&self, state: &State) -> Duration {
@@ -134,15 +134,16 @@ impl HolderCalls {
         });
     }
 
-    /// Waits until each holder's call has ended or is slow.
-    async fn answers(&self, holders: &BTreeSet<NodeId>) -> HolderViews {
+    /// Waits until each holder's call has ended or is slow. The calls may run on another thread, so
+    /// the wait has a limit of its own.
+    async fn answers(&self, holders: &BTreeSet<NodeId>, wait: Duration) -> HolderViews {
         let asked = Instant::now();
         // Another reader may begin the next call before this one wakes up.
         let is_awaited = |call: &Call| call.is_running && !call.is_slow && call.ended < Some(asked);
         let is_done = |calls: &BTreeMap<NodeId, Call>| {
             !holders.iter().filter_map(|holder| calls.get(holder)).any(is_awaited)
         };
-        drop(self.0.subscribe().wait_for(is_done).await);
+        drop(timeout(wait, self.0.subscribe().wait_for(is_done)).await);
         let calls = self.0.borrow();
         let answer = |holder: &NodeId| Some((*holder, calls.get(holder)?.answer.clone()?));
         HolderViews(holders.iter().filter_map(answer).collect())
@@ -187,7 +188,7 @@ mod tests {
     }
 
     async fn has_answer(calls: &HolderCalls) -> bool {
-        let views = calls.answers(&[HOLDER].into()).await;
+        let views = calls.answers(&[HOLDER].into(), KEPT_FOR).await;
         matches!(views.of(HOLDER, ""), HolderAnswer::Fetched { .. })
     }
 

@@ -4,7 +4,7 @@
 // conditions, so that its first screen has the holder.
 const SHOWN = {
   get conditions() { return innerWidth < 576 ? 2 : 6; },
-  instances: 10, failovers: 5, servers: 10, reals: 8, tracked: 8, events: 6,
+  instances: 6, failovers: 5, servers: 10, reals: 8, tracked: 8, events: 6,
 };
 // A long list opens in steps, because all its rows are drawn again at each refresh.
 const STEP = 100;
