@@ -114,6 +114,7 @@ fn send_requests(client: Host) -> Arc<()> {
             let rate = PEAK_RATE * (0.8 + 0.2 * (due.as_secs_f64() / 6.0).sin());
             // After a delay, no burst makes up for it.
             due = (due + Duration::from_secs_f64(1.0 / rate)).max(begun.elapsed());
+            // Sleeps to keep the rate.
             std::thread::sleep(due.saturating_sub(begun.elapsed()));
         }
     };
@@ -141,6 +142,7 @@ fn the_page_draws_the_traffic_through_a_failover_on_the_holder_and_on_a_standby(
     let (mut cluster, _webs) =
         site(&Plan::new(find_binary()?), &format!("preempt = false\n{POOL}"))?;
     let pictures = std::env::var_os("LEASEHOLD_PICTURES").map(PathBuf::from);
+    // Sleeps only for the pictures.
     let let_the_graph_grow = || pictures.iter().for_each(|_| std::thread::sleep(SOON * 2));
     let mut browsers = Vec::new();
     for node in &cluster.nodes()[1..] {
