@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use leasehold_lab::balanced::Method::{Direct, Nat, SourceNat, Tunnel};
-use leasehold_lab::balanced::{LISTED_WITHIN, Layout, Load, SLOPPY_FOR, Site};
+use leasehold_lab::balanced::{Fates, LISTED_WITHIN, Layout, Load, SLOPPY_FOR, Site};
 use leasehold_lab::cluster::{Fault, Plan};
 use leasehold_lab::site::profile;
 use leasehold_lab::vm::inside;
@@ -16,8 +16,9 @@ const HEAD: &str = "| fault | system | method | waiting: live / told / hang | do
     idle, then sending | last error after the takeover |\n\
     | --- | --- | --- | --- | --- | --- | --- |";
 
-const HASHING_HEAD: &str = "| before the power loss | method | connections | live / told / hang | \
-    age of the newest, ms |\n| --- | --- | --- | --- | --- |";
+const HASHING_HEAD: &str = "| before the power loss | method | connections | live | \
+    waiting: live / told / hang | downloading | idle, then sending | age of the newest, ms |\n\
+    | --- | --- | --- | --- | --- | --- | --- | --- |";
 
 /// The connections of each service.
 const COUNT: usize = 1000;
@@ -71,12 +72,16 @@ fn measure(mut site: Site, system: &str, report: &mut impl FnMut(&str)) -> Resul
         {
             let delay = failover.last_error(fates);
             is_good &= fates.total().hung() == 0 && (inside() || delay <= Some(TOLD_WITHIN));
-            let counts = fates.by_kind.map(|counts| counts.to_string()).join(" | ");
+            let counts = cells(fates);
             let delay = delay.map_or("-".to_owned(), |delay| format!("{} ms", delay.as_millis()));
             report(&format!("| {name} | {system} | {} | {counts} | {delay} |", method.name()));
         }
     }
     Ok(is_good)
+}
+
+fn cells(fates: &Fates) -> String {
+    fates.by_kind.map(|counts| counts.to_string()).join(" | ")
 }
 
 /// What happens before the holder of `mh` services loses its power.
@@ -126,7 +131,8 @@ pub fn hashing(
             let total = fates.total();
             is_good &= *method != Direct || total.lived * 1000 >= total.opened * permille;
             let age = failover.fault_ns.saturating_sub(fates.newest_ns) / 1_000_000;
-            report(&format!("| {name} | {} | {} | {total} | {age} |", method.name(), total.opened));
+            let counts = format!("{} | {} | {}", total.opened, total.lived, cells(fates));
+            report(&format!("| {name} | {} | {counts} | {age} |", method.name()));
         }
         if *before == Before::Nothing {
             entries = Some(flood(&mut site, failover.takeover_ns)?);

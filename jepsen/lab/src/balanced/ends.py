@@ -5,7 +5,7 @@ A client's first byte is its kind, and the server answers every byte with its na
 import collections, contextlib, random, resource, select, signal, socket, struct, sys, threading, time
 
 WAITS, DOWNLOADS, IDLE, PROBE, REPLY, PIECE = b"w", b"d", b"i", b"?", b"r", b"." * 100
-TICK, PIECES_PER_TICK, EXTRA_MAX = 0.1, 10, 2000
+TICK, PIECES_PER_TICK, EXTRA_MAX, BATCH = 0.1, 10, 2000, 200
 RESET_ON_CLOSE = socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0)
 poll, ends, signals = select.epoll(), {}, set()
 
@@ -58,7 +58,7 @@ def serve(name, port):
 
 
 def connect(address, port, first_port, count, kinds, per_second):
-    news, count = collections.deque(), int(count)
+    news, idle, count = collections.deque(), [], int(count)
 
     def open_one(nth):
         kind = kinds[nth % len(kinds)].encode()
@@ -99,10 +99,12 @@ def connect(address, port, first_port, count, kinds, per_second):
     while True:
         if signal.SIGUSR1 in signals:
             signals.remove(signal.SIGUSR1)
-            for end, kind, _ in random.sample(list(ends.values()), len(ends)):
-                if kind == IDLE:
-                    send(end, PROBE)
-        for number, _ in poll.poll(TICK, 20000):
+            idle = [end for end, kind, _ in list(ends.values()) if kind == IDLE]
+            random.shuffle(idle)
+        # Small batches keep the reports coming on a slow machine.
+        for _ in range(min(BATCH // 2, len(idle))):
+            send(idle.pop(), PROBE)
+        for number, _ in (events := poll.poll(TICK, BATCH)):
             end, kind, name = ends[number]
             data = receive(end)
             if not data or name in data:
@@ -111,7 +113,8 @@ def connect(address, port, first_port, count, kinds, per_second):
             elif REPLY in data:
                 send(end, PROBE)
         report()
-        time.sleep(0.02)
+        if len(events) < BATCH:
+            time.sleep(0.02)
 
 
 def send_acks(address, port, first_port, count):

@@ -18,7 +18,7 @@ pub const SLOPPY_FOR: Duration = Duration::from_secs(60);
 /// After this time, the standbys' lists should have the connections.
 pub const LISTED_WITHIN: Duration = Duration::from_secs(10);
 
-/// A connection hangs if it has had neither an exchange nor an error this long after it was asked to.
+/// The remaining connections hang if none has had an exchange or an error for this long.
 const HANGS_AFTER: Duration = Duration::from_secs(10);
 
 /// Each set of connections has its own client ports, so that it meets no entry of an earlier set.
@@ -262,12 +262,17 @@ impl Site {
     }
 }
 
-/// Each service's fates, as soon as no connection hangs, or after `limit`.
+/// Each service's fates, as soon as no connection hangs, or when none has changed for `limit`.
 pub fn watch(clients: &[Clients], limit: Duration) -> Vec<Fates> {
-    let end_ns = now_ns() + nanos(limit);
+    let mut hung_before = 0;
+    let mut end_ns = 0;
     loop {
         let all = Vec::from_iter(clients.iter().map(Clients::fates));
-        if now_ns() >= end_ns || all.iter().all(|fates| fates.total().hung() == 0) {
+        let hung: usize = all.iter().map(|fates| fates.total().hung()).sum();
+        if std::mem::replace(&mut hung_before, hung) != hung {
+            end_ns = now_ns() + nanos(limit);
+        }
+        if hung == 0 || now_ns() >= end_ns {
             return all;
         }
         std::thread::sleep(Duration::from_millis(500));
