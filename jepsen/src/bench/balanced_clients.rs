@@ -134,6 +134,10 @@ pub fn hashing(
             let counts = format!("{} | {} | {}", total.opened, total.lived, cells(fates));
             report(&format!("| {name} | {} | {counts} | {age} |", method.name()));
         }
+        if !is_good {
+            // A failed check or a lost lease breaks connections too.
+            site.cluster.daemon(site.holder)?.output().iter().for_each(|line| report(line));
+        }
         if *before == Before::Nothing {
             entries = Some(flood(&mut site, failover.takeover_ns)?);
         }
