@@ -40,10 +40,6 @@ pub enum NftError {
 /// How long to wait before retrying a refused service.
 const REFUSED_FOR: Duration = Duration::from_secs(60);
 
-/// How long a service [is new](Service::is_new): enough for the first tickle of the longest list.
-/// Meanwhile, a connection that goes straight to a real server through this host may stall.
-const NEW_FOR: Duration = Duration::from_secs(5);
-
 /// The most `nft` runs used to find refused services. This finds about three among a thousand.
 const TRIES: usize = 40;
 
@@ -63,8 +59,6 @@ pub struct Nftables {
     listing_took: Duration,
     /// The services that caused the kernel to refuse the whole table.
     refused: BTreeMap<Key, Refused>,
-    /// When each service was first programmed.
-    added_at: BTreeMap<Key, Instant>,
     conntrack: Conntrack,
     /// Each real server's connections, over all tables that it was in.
     connections: Counters,
@@ -95,7 +89,6 @@ impl Nftables {
             counters_due: Instant::now(),
             listing_took: Duration::ZERO,
             refused: BTreeMap::new(),
-            added_at: BTreeMap::new(),
             conntrack: Conntrack::spawn().map_err(NftError::Run)?,
             connections: Counters::new(),
             counted: Counters::new(),
@@ -163,11 +156,6 @@ impl Nftables {
 
     /// Replaces the kernel's table with `table`, omitting the services that the kernel refuses.
     fn serve(&mut self, mut table: Table) -> Result<(), NftError> {
-        self.added_at.retain(|key, _| table.contains_key(key));
-        for (key, service) in &mut table {
-            service.is_new =
-                self.added_at.entry(*key).or_insert_with(Instant::now).elapsed() < NEW_FOR;
-        }
         self.refused.retain(|key, refused| {
             table.get(key) == Some(&refused.service) && refused.at.elapsed() < REFUSED_FOR
         });

@@ -85,7 +85,7 @@ fn table(names: &[&str]) -> Table {
         servers,
         quiescent: [].into(),
         hides_refusals_at: None,
-        is_new: false,
+        awaits_clients: false,
     };
     names.iter().map(|name| (named(name), service.clone())).collect()
 }

@@ -14,8 +14,8 @@ mod port_lookups;
 mod refusals;
 mod removals;
 mod replies;
-mod sloppy_tcp;
 mod sync;
+mod takeovers;
 
 #[cfg(test)]
 mod tests;
@@ -39,8 +39,8 @@ pub use packet_rules::PacketRules;
 pub use refusals::refusal_chains;
 pub use removals::{Expiry, Removals};
 pub use replies::ReplyMonitor;
-pub use sloppy_tcp::SloppyTcpWindow;
 pub use sync::{Copies, LastSync, Sync, SyncPace, sync};
+pub use takeovers::Takeovers;
 
 /// The key by which the kernel identifies a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -94,9 +94,9 @@ pub struct Service {
     /// The VIP and port from which no refusal of a SYN may reach a client, because the client's
     /// repeated SYN will find another server.
     pub hides_refusals_at: Option<SocketAddr>,
-    /// The nftables balancer sets this for the first seconds, in which the former holder's clients are
-    /// tickled.
-    pub is_new: bool,
+    /// The former holder's clients are being tickled, and their answers must come before the segments
+    /// of their real servers. Only nftables needs that.
+    pub awaits_clients: bool,
 }
 
 /// A real server that has weight 0, and so gets no new connections.

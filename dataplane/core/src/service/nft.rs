@@ -11,7 +11,6 @@ use std::net::SocketAddr;
 use leasehold_model::{Family, Forward, PortSet};
 
 use super::port_lookups::PortLookups;
-use super::removals::has_tcp;
 use super::{Key, Server, Service, Settings, Table};
 
 /// The chain that finds a packet's service.
@@ -177,13 +176,13 @@ fn chains(table: &Table) -> BTreeMap<String, String> {
     chains
 }
 
-/// A chain that drops what the real servers of new services send on connections that this host does not
+/// A chain that drops what real servers send after a takeover, on connections that this host does not
 /// know yet. Such a segment would make a conntrack entry without NAT. The client's next segment would
 /// then get another source port, and could hang on another connection of that client.
 fn early_replies(table: &Table) -> Option<(String, String)> {
     let mut sources: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
-    let is_new = |(key, service): &(&Key, &Service)| service.is_new && has_tcp(**key, service);
-    for server in table.iter().filter(is_new).flat_map(|(_, service)| &service.servers) {
+    let waiting = table.values().filter(|service| service.awaits_clients);
+    for server in waiting.flat_map(|service| &service.servers) {
         let address = server.address.ip();
         let ip = header(Family::of(address));
         let (key, element) = match server.address.port() {

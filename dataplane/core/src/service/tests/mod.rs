@@ -6,8 +6,8 @@ mod failed;
 mod host_sysctl;
 mod nft;
 mod refusals;
-mod sloppy_tcp;
 mod sync;
+mod takeovers;
 mod wanted;
 
 use std::collections::BTreeMap;

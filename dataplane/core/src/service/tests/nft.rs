@@ -34,10 +34,10 @@ fn weighted_servers_are_interleaved_evenly() {
 }
 
 #[test]
-fn only_a_new_service_drops_the_early_replies_of_its_servers() {
+fn only_a_service_that_awaits_its_clients_drops_the_early_replies_of_its_servers() {
     let mut table = nat(&[("10.1.0.1:80", 1)]);
     assert!(!ruleset("t", &table).contains("drop"));
-    table.values_mut().for_each(|service| service.is_new = true);
+    table.values_mut().for_each(|service| service.awaits_clients = true);
     let rule = "ct state new tcp flags & syn == 0 ip saddr . tcp sport { 10.1.0.1 . 80 } drop";
     assert!(ruleset("t", &table).contains(rule));
 }

@@ -85,10 +85,13 @@ impl ForkResolver {
     }
 
     /// While only another side has claims of its own, as after a restore from before the first
-    /// configuration. No loss is logged, so that this side can still become a separate cluster.
+    /// configuration. No loss is logged, so that this side can still become a separate cluster. A side
+    /// with more members is never told to give way.
     fn without_claims(&self) -> Option<Condition> {
-        let has_own =
-            |rival: &&Rival| rival.claims.list().is_some_and(|list| !list.has_nothing_of_its_own());
+        let has_own = |rival: &&Rival| {
+            rival.claims.list().is_some_and(|list| !list.has_nothing_of_its_own())
+                && rival.side().members >= self.view.state.members.len() as u64
+        };
         let rival = self.rivals.values().find(has_own);
         let name = &rival.filter(|_| self.listed.has_nothing_of_its_own())?.side().name;
         let reason = format!("{FORKED}, and only the side of {name} has addresses of its own");
@@ -103,6 +106,7 @@ impl ForkResolver {
         let must_rejoin = |rival: &Rival| {
             rival.claims.list().is_some_and(ClaimList::has_nothing_of_its_own)
                 && !self.listed.has_nothing_of_its_own()
+                && rival.side().members <= self.view.state.members.len() as u64
         };
         let (separate, sharing): (Vec<_>, Vec<_>) = self.rivals.values().partition(|rival| {
             rival.is_separate(&self.listed, &self.forks.foreign) && !must_rejoin(rival)

@@ -27,6 +27,9 @@ const WAIT_PER_REAL_SERVER: Duration = Duration::from_micros(50);
 
 const GIVEN_UP_AFTER: Duration = Duration::from_secs(5);
 
+/// After a slow answer, the holder is not asked for this many times as long.
+const REST_FACTOR: u32 = 2;
+
 /// If nobody looks again within this time, the holder's answer and its slowness are forgotten.
 const KEPT_FOR: Duration = Duration::from_secs(15);
 
@@ -40,6 +43,7 @@ struct Call {
     /// This call or the previous one has taken longer than a reader waits.
     is_slow: bool,
     ended: Option<Instant>,
+    rests_until: Option<Instant>,
     answer: Option<Arc<Answer>>,
 }
 
@@ -97,12 +101,13 @@ impl View {
 }
 
 impl HolderCalls {
-    /// Returns false if a call to `holder` runs already.
+    /// Returns false if a call to `holder` runs already, or if the holder must rest.
     fn begin(&self, holder: NodeId, has_failed: bool) -> bool {
         self.0.send_if_modified(|calls| {
             let call = calls.entry(holder).or_default();
             call.is_slow |= has_failed;
-            !std::mem::replace(&mut call.is_running, true)
+            let is_resting = call.rests_until.is_some_and(|until| Instant::now() < until);
+            !is_resting && !std::mem::replace(&mut call.is_running, true)
         })
     }
 
@@ -113,6 +118,7 @@ impl HolderCalls {
         wait: Duration,
         answer: impl Future<Output = Option<Vec<VirtualServer>>>,
     ) {
+        let begun = Instant::now();
         let mut answer = pin!(timeout(wait + GIVEN_UP_AFTER, answer));
         let (servers, is_slow) = match timeout(wait, &mut answer).await {
             Ok(servers) => (servers, false),
@@ -126,7 +132,9 @@ impl HolderCalls {
             let by_name = servers.into_iter().map(|server| (server.name.clone(), server)).collect();
             Arc::new(Answer { received, by_name })
         });
-        let call = Call { is_running: false, is_slow, ended: Some(received), answer };
+        let rests_until =
+            (is_slow && answer.is_some()).then(|| received + begun.elapsed() * REST_FACTOR);
+        let call = Call { is_running: false, is_slow, ended: Some(received), rests_until, answer };
         self.0.send_modify(|calls| drop(calls.insert(holder, call)));
         tokio::time::sleep(KEPT_FOR).await;
         self.0.send_modify(|calls| {

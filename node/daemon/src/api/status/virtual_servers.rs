@@ -120,14 +120,15 @@ fn in_scope(
         Scope::Own => BTreeSet::new(),
         Scope::WithHolders(_) | Scope::Served => holders.collect(),
     };
-    let has_counters = holders.contains(&facts.view.node);
+    // The log of a former holder that is cut off still names it as the holder.
+    let has_counters = holders.contains(&facts.view.node) && !facts.view.open.borrow().is_empty();
     let describe = || server(facts, config, &keys, instances, has_counters);
     match facts.scope {
         Scope::Own => Some(describe()),
         Scope::Served => has_counters.then(describe),
         Scope::WithHolders(views) => {
             let mut server = describe();
-            let answer = |holder: NodeId| match holder == facts.view.node {
+            let answer = |holder: NodeId| match holder == facts.view.node && has_counters {
                 true => (facts.view.name.clone(), HolderAnswer::Own),
                 false => (facts.state.name_of(holder), views.of(holder, &server.name)),
             };

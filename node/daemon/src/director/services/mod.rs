@@ -129,6 +129,7 @@ impl Services {
         let before = std::mem::replace(&mut self.applied, (desired, health));
         let (desired, health) = &self.applied;
         let servers = &mut self.inputs.servers;
+        servers.handle_leases(desired, &before.0);
         let is_periodic = begun >= self.periodic.due;
         let is_full = servers.put_rules(desired, false)
             || !servers.amend(&self.applied, &before)

@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_dataplane::fence::boot_now;
-use leasehold_dataplane::service::{SloppyTcpWindow, Table};
+use leasehold_dataplane::service::Table;
 use leasehold_dataplane::{Failures, IpvsSysctl, ServiceRecord};
 use leasehold_model::{BootNanos, GroupId};
 use leasehold_node_core::lease::member::Desired;
@@ -15,6 +14,8 @@ pub(super) struct Needs<'a> {
     pub(super) source_nat_groups: BTreeSet<GroupId>,
     /// firewalld drops the replies of NAT real servers, unless conntrack knows their connections.
     pub(super) is_behind_firewalld: bool,
+    /// The end of the time in which `mh` takes connections up, while that time lasts.
+    pub(super) sloppy_tcp_until: Option<BootNanos>,
     /// Another program has services in IPVS.
     pub(super) has_others: bool,
 }
@@ -22,7 +23,8 @@ pub(super) struct Needs<'a> {
 #[derive(Default)]
 pub(super) struct Sysctls {
     needed: Vec<IpvsSysctl>,
-    sloppy_window: SloppyTcpWindow,
+    /// As in the last pass, so that a takeover warns only once.
+    sloppy_tcp_until: Option<BootNanos>,
 }
 
 impl Sysctls {
@@ -62,9 +64,8 @@ impl Sysctls {
     }
 
     fn take_connections_up(&mut self, needs: &Needs<'_>, record: &mut ServiceRecord) {
-        let epoch = |group| Some(needs.desired.open.get(&group)?.epoch);
-        let is_takeover = self.sloppy_window.handle_table(needs.table, epoch, boot_now());
-        if self.sloppy_window.ends_at().is_none() {
+        let before = std::mem::replace(&mut self.sloppy_tcp_until, needs.sloppy_tcp_until);
+        if needs.sloppy_tcp_until.is_none() {
             return;
         }
         let outcome = if needs.has_others {
@@ -73,7 +74,7 @@ impl Sysctls {
             self.require(IpvsSysctl::SLOPPY_TCP, record)
         };
         if let Err(error) = outcome
-            && is_takeover
+            && before != needs.sloppy_tcp_until
             && !IpvsSysctl::SLOPPY_TCP.is_on()
         {
             tracing::warn!(
@@ -90,11 +91,6 @@ impl Sysctls {
 
     pub(super) fn needs(&self, sysctl: IpvsSysctl) -> bool {
         self.needed.contains(&sysctl)
-    }
-
-    /// When a sysctl is no longer needed, so that a pass must run.
-    pub(super) fn poll_timeout(&self) -> Option<BootNanos> {
-        self.sloppy_window.ends_at().filter(|_| self.needs(IpvsSysctl::SLOPPY_TCP))
     }
 
     /// Switches off what we have switched on, and no longer need.

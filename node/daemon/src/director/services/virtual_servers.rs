@@ -9,15 +9,18 @@ use std::time::Duration;
 use leasehold_dataplane::connection_tables::stuck_handshakes;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::handshakes::HandshakeMonitor;
-use leasehold_dataplane::service::{self, Drains, Health, Key, ReplyMonitor, Service, Table};
+use leasehold_dataplane::service::{
+    self, Drains, Health, Key, ReplyMonitor, Service, Table, Takeovers,
+};
 use leasehold_dataplane::tickle::ClientConnection;
 use leasehold_dataplane::{
     Balancer, BalancerError, DesiredServices, Failures, IpvsSysctl, Owned, PassResult,
     RefusalTable, RuleTable, ServiceRecord, SwallowedSyns, expiry, sync_pace,
 };
 use leasehold_model::{
-    Config, Dataplane, GroupId, NodeId, Problem, VirtualServer, overridden_since,
+    BootNanos, Config, Dataplane, GroupId, NodeId, Problem, VirtualServer, overridden_since,
 };
+use leasehold_node_core::host::tickles::ConnectionKind;
 use leasehold_node_core::lease::member::{Desired, synced_groups};
 use leasehold_node_core::lease::report::ServiceFailures;
 use leasehold_raft::state::State;
@@ -48,6 +51,9 @@ pub(crate) struct VirtualServers {
     logged_global_error: Option<String>,
     logged_sysctl_warnings: Vec<String>,
     sysctls: Sysctls,
+    takeovers: Takeovers,
+    sloppy_tcp_until: Option<BootNanos>,
+    awaits_clients_until: Option<BootNanos>,
     rules: Rules,
     refusals: RefusalTable,
     swallowed_syns: SwallowedSyns,
@@ -79,6 +85,9 @@ impl VirtualServers {
             logged_global_error: None,
             logged_sysctl_warnings: Vec::new(),
             sysctls: Sysctls::default(),
+            takeovers: Takeovers::default(),
+            sloppy_tcp_until: None,
+            awaits_clients_until: None,
             rules: Rules::default(),
             refusals: RefusalTable::default(),
             swallowed_syns: SwallowedSyns::default(),
@@ -108,6 +117,13 @@ impl VirtualServers {
     /// they have changed.
     pub(crate) fn put_rules(&mut self, desired: &Desired, is_periodic: bool) -> bool {
         self.rules.reconcile(&desired.state, is_periodic, &mut self.journal)
+    }
+
+    /// Notes the leases that have opened or closed since `before`.
+    pub(crate) fn handle_leases(&mut self, desired: &Desired, before: &Desired) {
+        for (group, _, plan) in desired.open.since(&before.open) {
+            self.takeovers.handle_lease(*group, plan.map(|plan| plan.epoch), boot_now());
+        }
     }
 
     /// The fast path: if only real servers, and leases without services, have changed since `before`,
@@ -182,6 +198,11 @@ impl VirtualServers {
         let tried = self.failures.due(&served, boot_now());
         served.extend(&tried);
         self.table = desired_table(config, desired, &served, health);
+        self.sloppy_tcp_until = self.takeovers.sloppy_tcp_until(&self.table, boot_now());
+        self.awaits_clients_until = None;
+        if !self.is_ipvs() && ConnectionKind::Balanced.is_listed(state) {
+            self.awaits_clients_until = self.takeovers.await_clients(&mut self.table, boot_now());
+        }
         let idle = self.table.is_empty() && self.journal.keys().is_empty();
         let failures = if idle
             && config.global.lvs_sync_daemon.is_none()
@@ -287,13 +308,14 @@ impl VirtualServers {
         Ok(result)
     }
 
-    /// Waits until the balancer needs a [`put`](Self::put) to end connections, or to switch a sysctl
-    /// off.
+    /// Waits until the balancer needs a [`put`](Self::put) to end connections, or because a time
+    /// after a takeover is over.
     pub(crate) async fn needs_pass(&self) {
         let Some((_, balancer)) = &self.balancer else { return std::future::pending().await };
+        let ends = [self.sloppy_tcp_until, self.awaits_clients_until];
         tokio::select! {
             () = balancer.needs_pass() => {}
-            () = wake::at_boot(self.sysctls.poll_timeout()) => {}
+            () = wake::at_boot(ends.into_iter().flatten().min()) => {}
         }
     }
 
@@ -327,6 +349,7 @@ impl VirtualServers {
             is_behind_firewalld: is_ipvs
                 && !self.table.is_empty()
                 && self.forwarding.needs_conntrack(&desired.state.config, has_others),
+            sloppy_tcp_until: self.sloppy_tcp_until,
             has_others,
         };
         self.sysctls.switch_on(needs, &mut self.journal, failures);

@@ -71,6 +71,15 @@ fn a_side_without_a_vip_of_its_own_is_told_to_rejoin_until_it_gets_one() {
 }
 
 #[test]
+fn the_side_with_more_members_is_not_told_to_rejoin_when_it_removes_its_vips() {
+    let mut production = director(cluster(3), DS1, &[DS3]);
+    let mut smaller = director(cluster(2), DS2, &[]);
+    production.commit(configure(""));
+    meet(&mut production, &mut smaller);
+    assert_eq!([production.shows(), smaller.shows()], [[NOTICE]; 2]);
+}
+
+#[test]
 fn of_two_sides_without_vips_neither_is_told_to_rejoin() {
     let [mut first, mut second] = [DS1, DS2].map(|node| director(cluster(2), node, &[]));
     for side in [&mut first, &mut second] {

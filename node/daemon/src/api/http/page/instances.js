@@ -35,6 +35,8 @@ function terms(instance, changes, start, now) {
   if (instance.outage_ms && holders.length) goBackTo(now - instance.outage_ms, []);
   for (const change of changes) {
     goBackTo(change.at_unix_ms, holders);
+    // Earlier events are of an instance that had the same name.
+    if (change.cause === 'created') { holders = []; break; }
     if (change.kind === 'moved') holders = [...holders.filter(name => name !== change.to), change.from].filter(Boolean).sort(natural);
     if (outageOf(change) && holders.length) goBackTo(until - outageOf(change), []);
   }
