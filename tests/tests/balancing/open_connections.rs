@@ -7,7 +7,7 @@ use leasehold_lab::balanced::{Counts, Fates, LISTED_WITHIN, Layout, Load, SLOPPY
 use leasehold_lab::cluster::{Fault, Plan, SOON};
 use leasehold_lab::site::profile;
 use leasehold_lab::vm::with_module;
-use leasehold_lab::{Result, find_binary, now_ns, until};
+use leasehold_lab::{Program, Result, find_binary, now_ns, until};
 
 const COUNT: usize = 30;
 const ALL_LIVE: Counts = Counts { opened: COUNT, lived: COUNT, told: 0 };
@@ -69,11 +69,17 @@ fn they_are_told_or_live_by_hashing_or_by_sync_with_ipvs() -> Result<()> {
         let services = vec![(Nat, "rr"), (Direct, "mh")];
         let mut site = start(Layout { services, ..Layout::new("ipvs", &[]) })?;
         let clients = site.open(|_| Load::mixed(COUNT))?;
+        let words = ["-l", "-n", "-Q", "in", "-i", "eth0", "tcp[4:4] = 0 and tcp[8:4] = 0"];
+        let tickles = Program::new("tcpdump", "tcpdump").args(words).start(&site.cluster.client)?;
+        tickles.wait_for_line("listening on", SOON)?;
         let takeover_ns = site.fail(Fault::KillDaemon, false, &clients)?.takeover_ns;
         let all = site.exchange(Duration::from_secs(2), &clients)?;
         assert_told(&all[0], "NAT");
         assert!(all[0].total().told > 0, "`rr` cannot keep every connection");
         assert_eq!(all[1].total(), ALL_LIVE, "DR");
+        tickles.wait_for_line("Flags [S.]", SOON)?;
+        let has_ack = tickles.output().iter().any(|line| line.contains("Flags [.]"));
+        assert!(!has_ack, "a router with NAT may answer a bare ACK with a reset");
         assert_eq!(site.flood(1, 10)?, 10);
         let is_off = || site.read(SLOPPY_TCP).ok().filter(|value| value == "0\n");
         until("the end of sloppy_tcp", SLOPPY_FOR + SOON, is_off)?;
@@ -85,7 +91,7 @@ fn they_are_told_or_live_by_hashing_or_by_sync_with_ipvs() -> Result<()> {
         site.settle()?;
         site.cluster.stop(0)?;
         assert_eq!(site.read(SLOPPY_TCP)?, "1\n", "the operator's value");
-        drop((clients, site));
+        drop((tickles, clients, site));
 
         let mut layout = Layout::new("ipvs", &[Nat]);
         layout.global += "lvs_sync_daemon = { interface = \"eth1\", id = 5 }\n";
