@@ -55,12 +55,16 @@ fn has_ipvs() -> bool {
 
 /// Runs `bench` with these words on a kernel that has both IPVS and nftables.
 fn run_emulated(binary: &Path, words: &str) -> Result<bool> {
+    run_on(Kernel::Emulated, binary, words)
+}
+
+fn run_on(kernel: Kernel, binary: &Path, words: &str) -> Result<bool> {
     let program = std::env::current_exe().map_err(failed("locating this program"))?;
     let program = program.to_string_lossy();
     // Daemons that start with a nice value keep it, and so leave the clients a share of the one CPU.
     let argv = ["nice", "-n", "1", &program, "bench"].into_iter().chain(words.split(' '));
     let env = vec![("LEASEHOLD_BIN".to_owned(), binary.display().to_string())];
-    Ok(Job { kernel: Kernel::Emulated, env, ..Job::new(argv) }.run()?.status == 0)
+    Ok(Job { kernel, env, ..Job::new(argv) }.run()?.status == 0)
 }
 
 /// The values as the command line takes them.

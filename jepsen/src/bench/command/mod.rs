@@ -12,12 +12,13 @@ use crate::bench::writes::{changes, narrow, upgrade};
 use crate::bench::{
     Rows, adverts, checks, connections, convergence, crowd, durability, failover, flapping,
     has_ipvs, headline, idle, interfaces, migration, names, overload, pair, quorum, rates,
-    real_servers, removal, renewals, rolling, run_emulated, spread, steady, waiting_clients,
-    writes,
+    real_servers, removal, renewals, rolling, run_emulated, run_on, spread, steady,
+    waiting_clients, writes,
 };
 use clap::ValueEnum;
 use leasehold_lab::cluster::Fault;
 use leasehold_lab::peers::arbiter::Store;
+use leasehold_lab::vm::Kernel;
 use leasehold_lab::{LabError, find_binary};
 
 pub use args::Bench;
@@ -128,7 +129,9 @@ fn print_hashing(binary: &Path, cases: &[Before], count: u16) -> Result<bool, La
     if has_ipvs() {
         return balanced_clients::hashing(binary, cases, count.into(), print_line);
     }
-    run_emulated(binary, &format!("hashing --connections={count} --before={}", names(cases)))
+    // QEMU is too slow for so many clients: the real servers then fail their checks.
+    let words = format!("hashing --connections={count} --before={}", names(cases));
+    run_on(Kernel::UserMode, binary, &words)
 }
 
 fn print_connections(
