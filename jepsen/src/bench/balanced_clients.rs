@@ -104,7 +104,8 @@ pub fn hashing(
     mut report: impl FnMut(&str),
 ) -> Result<bool> {
     report(HASHING_HEAD);
-    let (mut is_good, mut entries) = (true, None);
+    let mut is_good = true;
+    let mut entries = None;
     for before in cases {
         let services = [Direct, Tunnel, Nat].map(|method| (method, "mh")).into();
         let layout = Layout { services, servers: 3, ..Layout::new("ipvs", &[]) };

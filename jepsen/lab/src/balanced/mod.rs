@@ -102,7 +102,8 @@ impl Site {
             host.sysctl("net.ipv6.conf.all.forwarding", "1")?;
         }
         let has = |wanted| layout.services.iter().any(|(method, _)| *method == wanted);
-        let (mut behind, mut beside) = (Vec::new(), Vec::new());
+        let mut behind = Vec::new();
+        let mut beside = Vec::new();
         for nth in (FIRST_SERVER..).take(layout.servers.into()) {
             let host = Host::new(&format!("behind{nth}"))?;
             back.attach(&host, "eth0", nth)?;
@@ -214,7 +215,8 @@ impl Site {
     /// Injects `fault` into the holder, and waits for the takeover. With `returns`, the holder must be
     /// the first director; it starts again a second after its end, and takes the VIP back.
     pub fn fail(&mut self, fault: Fault, returns: bool, clients: &[Clients]) -> Result<Failover> {
-        let (vip, former) = (self.layout.vip(), self.holder);
+        let vip = self.layout.vip();
+        let former = self.holder;
         let mac = self.cluster.nodes()[former].port.mac;
         let observer = self.cluster.lan.observe(&self.observer, &[vip])?;
         observer.wait_for(vip, Some(mac), SOON)?;

@@ -61,7 +61,8 @@ pub fn run(binary: &Path, count: usize) -> Result<(String, bool)> {
     let fault_ns = now_ns();
     let after = cpu_ms()?;
     let fates = clients.fates();
-    let (told, times) = (fates.total().told, &fates.errors_ns);
+    let told = fates.total().told;
+    let times = &fates.errors_ns;
     let since = |time_ns: &u64| format!("{:.1}", (*time_ns as f64 - fault_ns as f64) / 1e9);
     let [first, last] = [times.first(), times.last()].map(|time| time.map_or("-".into(), since));
     let peak = peak_mib(daemon.pid())?;

@@ -70,7 +70,8 @@ impl VirtualServer {
     /// Adds the holders' views to the view of the member `own_name`, and changes no other field.
     pub fn add_holders(&mut self, own_name: &str, answers: &[(String, HolderAnswer<'_>)]) {
         let mut holders = Holders::default();
-        let (mut fetched, mut is_holder) = (Vec::new(), false);
+        let mut fetched = Vec::new();
+        let mut is_holder = false;
         for (name, answer) in answers {
             match *answer {
                 HolderAnswer::Own => is_holder = true,
@@ -196,7 +197,8 @@ mod tests {
 
     #[test]
     fn several_holders_show_the_failure_and_the_sum_of_their_connections() {
-        let (mut own, other) = (view("ds1", "up", Some(2)), view("ds2", "down", Some(3)));
+        let mut own = view("ds1", "up", Some(2));
+        let other = view("ds2", "down", Some(3));
         let missing = ("ds3".to_owned(), HolderAnswer::Missing);
         let answers = [("ds1".to_owned(), HolderAnswer::Own), fetched("ds2", &other), missing];
         own.add_holders("ds1", &answers);

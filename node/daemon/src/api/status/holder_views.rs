@@ -74,7 +74,8 @@ impl View {
         for holder in &holders {
             let has_failed = self.liveness.borrow().failed.contains_key(holder);
             if self.holder_calls.begin(*holder, has_failed) {
-                let (view, holder) = (self.clone(), *holder);
+                let view = self.clone();
+                let holder = *holder;
                 let answer = async move { view.ask_holder(holder).await };
                 tokio::spawn(self.holder_calls.clone().run(holder, wait, answer));
             }
