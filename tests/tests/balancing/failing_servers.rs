@@ -182,6 +182,17 @@ fn connections_outlive_the_removal_of_their_service_with_ipvs() -> Result<()> {
     with_module("ip_vs", || {
         let mut site = start("")?;
         let mut clients = Client::of_each_server(&site);
+        // Another service stays meanwhile, and so does the sysctl. This comes before the restarts,
+        // because a client that is tickled while its service is absent gets a reset.
+        let all = NatSite::config("rr", [1, 1, 1], "");
+        site.cluster.apply("toml", &all.replace("100:80", "100:81"))?;
+        until("the service to go", LATER, || {
+            let rows = table(&site.cluster, 0).ok()?;
+            rows.iter().all(|row| row.1 != "192.168.1.100:80").then_some(())
+        })?;
+        wait_for_sysctl(&site, "1")?;
+        site.apply("rr", [1, 1, 1], "")?;
+        clients.iter_mut().for_each(Client::assert_works);
         for signal in [Signal::SIGKILL, Signal::SIGTERM] {
             wait_for_sysctl(&site, "1")?;
             site.cluster.daemon(0)?.kill(signal)?;
@@ -194,16 +205,6 @@ fn connections_outlive_the_removal_of_their_service_with_ipvs() -> Result<()> {
             until("an answer", LATER, || ask(&site.cluster.client, NatSite::VIP))?;
             clients.iter_mut().for_each(Client::assert_works);
         }
-        // Another service stays meanwhile, and so does the sysctl.
-        let all = NatSite::config("rr", [1, 1, 1], "");
-        site.cluster.apply("toml", &all.replace("100:80", "100:81"))?;
-        until("the service to go", LATER, || {
-            let rows = table(&site.cluster, 0).ok()?;
-            rows.iter().all(|row| row.1 != "192.168.1.100:80").then_some(())
-        })?;
-        wait_for_sysctl(&site, "1")?;
-        site.apply("rr", [1, 1, 1], "")?;
-        clients.iter_mut().for_each(Client::assert_works);
         Ok(())
     })
 }
