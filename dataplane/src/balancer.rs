@@ -8,7 +8,7 @@ use leasehold_dataplane_core::service::{Drains, Key, Loads, Op, Sync, Table};
 use leasehold_ipvs as kernel;
 use leasehold_model::{BootNanos, Dataplane, LvsTimeouts};
 
-use crate::ipvs::Ipvs;
+use crate::ipvs::{self, Ipvs};
 use crate::nftables::{NftError, Nftables};
 use crate::tickle::ClientConnection;
 use crate::{IpvsSysctl, Owned, RefusalTable, RuleTable, ServiceRecord, expiry};
@@ -135,7 +135,7 @@ impl Balancer {
         match &opened {
             Self::Ipvs(_) => clear_nftables(),
             // Only if IPVS is already loaded: do not load it just to clean up.
-            Self::Nftables(_) if Path::new("/proc/net/ip_vs").exists() => {
+            Self::Nftables(_) if ipvs::is_loaded() => {
                 let mut ipvs = Ipvs::open()?;
                 if end_sync {
                     ipvs.stop_sync()?;

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 use std::ops::ControlFlow;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 use leasehold_dataplane_core::handshakes::StuckHandshake;
@@ -12,12 +11,12 @@ use leasehold_dataplane_core::service::{Flow, FlowState};
 use leasehold_ipvs::{Client, Connection, Kind, TcpState, connections};
 use leasehold_model::{Dataplane, Protocol};
 
-use crate::conntrack;
 use crate::tickle::ClientConnection;
+use crate::{conntrack, ipvs};
 
 /// No larger table of IPVS is listed for tickles. On older kernels, the time to read the table grows
 /// with the square of its size.
-pub const IPVS_LISTED_MAX: u64 = 50_000;
+const IPVS_LISTED_MAX: u64 = 50_000;
 
 /// IPVS keeps an entry for 60 s after a SYN, so such an entry has had no packet for 2 s.
 const STUCK_EXPIRES_S: u32 = 58;
@@ -35,14 +34,10 @@ pub struct Occupancy {
 /// `None` if IPVS is not loaded, or can't be read. This does not load it.
 #[must_use]
 pub fn ipvs_occupancy() -> Option<Occupancy> {
-    let mut client = is_ipvs_loaded().then(Client::open)?.ok()?;
+    let mut client = ipvs::is_loaded().then(Client::open)?.ok()?;
     let servers = client.table().ok()?.into_iter().flat_map(|(_, servers)| servers);
     let entries = servers.flat_map(|server| [server.active, server.inactive]).map(u64::from).sum();
     Some(Occupancy { entries, buckets: client.info().ok()?.table_size })
-}
-
-fn is_ipvs_loaded() -> bool {
-    Path::new("/proc/net/ip_vs").exists()
 }
 
 /// The stuck handshakes in the first part of the IPVS table, which is in the order of a hash.
@@ -78,7 +73,7 @@ pub enum ConnectionTable {
 impl ConnectionTable {
     #[must_use]
     pub fn of(dataplane: Dataplane) -> Self {
-        if dataplane != Dataplane::Nftables && is_ipvs_loaded() {
+        if dataplane != Dataplane::Nftables && ipvs::is_loaded() {
             Self::Ipvs
         } else {
             Self::Conntrack

@@ -34,6 +34,12 @@ pub struct Ipvs {
     listing: Listing,
 }
 
+/// Whether IPVS is in the kernel now. Does not load the module.
+#[must_use]
+pub fn is_loaded() -> bool {
+    Path::new("/proc/net/ip_vs").exists()
+}
+
 /// Whether this kernel has IPVS, or could load its module. Does not load the module.
 #[must_use]
 pub fn is_available() -> bool {
@@ -42,7 +48,7 @@ pub fn is_available() -> bool {
         modprobe.args(["--dry-run", "--quiet", "ip_vs"]);
         run(&mut modprobe, "", LIMIT).is_ok_and(|output| output.status.success())
     };
-    Path::new("/proc/net/ip_vs").exists() || loadable()
+    is_loaded() || loadable()
 }
 
 impl Ipvs {

@@ -1,7 +1,6 @@
 //! Finds keepalived on this host, and controls its systemd unit.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::process::{Output, Stdio};
 
 use anyhow::{Context, ensure};
@@ -52,7 +51,7 @@ pub(super) async fn observe(
 }
 
 fn has_services(config: &Config) -> anyhow::Result<bool> {
-    if config.virtual_servers.is_empty() || !Path::new("/proc/net/ip_vs").exists() {
+    if config.virtual_servers.is_empty() || !ipvs::is_loaded() {
         return Ok(false);
     }
     let services = Ipvs::open()?.client().services()?;
