@@ -87,7 +87,8 @@ impl Addresses {
     /// # Errors
     /// If the kernel cannot be queried.
     pub async fn read(&self) -> Result<Vec<Bound>, DataplaneError> {
-        let (mut names, all) = (BTreeMap::new(), self.messages().await?);
+        let mut names = BTreeMap::new();
+        let all = self.messages().await?;
         let named = all.iter().filter_map(|message| {
             let index = message.header.index;
             let name = names.entry(index).or_insert_with(|| self.changes.name_of(index));
@@ -180,7 +181,8 @@ impl Addresses {
         valid_for: Option<Duration>,
         sequence: u32,
     ) -> Result<(), DataplaneError> {
-        let (mut lifetimes, mut batch) = (self.lifetimes(), batch.to_vec());
+        let mut lifetimes = self.lifetimes();
+        let mut batch = batch.to_vec();
         batch.retain(|(op, _)| sequence != RENEWAL_SEQUENCE || !lifetimes.is_needless_renewal(op));
         if batch.is_empty() {
             return Ok(());
@@ -227,7 +229,9 @@ impl Addresses {
         valid_for: Option<Duration>,
         sequence: u32,
     ) -> Result<(), DataplaneError> {
-        let (mut interfaces, mut requests, mut outcome) = (BTreeMap::new(), Vec::new(), Ok(()));
+        let mut interfaces = BTreeMap::new();
+        let mut requests = Vec::new();
+        let mut outcome = Ok(());
         for op in ops {
             let (AddressOp::Bind(Binding { interface, .. })
             | AddressOp::Unbind(Bound { interface, .. })) = op;
@@ -324,7 +328,10 @@ fn fill(
 }
 
 pub(crate) fn bound(message: &AddressMessage, interface: String) -> Option<Bound> {
-    let (mut local, mut address, mut label, mut broadcast) = (None, None, None, None);
+    let mut local = None;
+    let mut address = None;
+    let mut label = None;
+    let mut broadcast = None;
     let mut valid_s = u32::MAX;
     for attribute in &message.attributes {
         if let AddressAttribute::Local(value) = attribute {

@@ -153,7 +153,8 @@ fn infiniband(message: &LinkMessage) -> Option<Infiniband> {
     if message.header.link_layer_type != LinkLayerType::Infiniband {
         return None;
     }
-    let (mut address, mut broadcast) = (None, None);
+    let mut address = None;
+    let mut broadcast = None;
     for attribute in &message.attributes {
         if let LinkAttribute::Address(value) = attribute {
             address = value.as_slice().try_into().ok();
@@ -171,7 +172,8 @@ async fn burst(
     frames: impl Iterator<Item = Vec<u8>>,
 ) -> io::Result<usize> {
     let link = address_of(interface, 0, Mac([0; 6])).ok_or(io::ErrorKind::InvalidInput)?;
-    let (mut waits, mut unsent) = (0, 0);
+    let mut waits = 0;
+    let mut unsent = 0;
     for (sent, frame) in frames.enumerate() {
         if sent % BURST == BURST - 1 {
             tokio::task::yield_now().await;

@@ -60,7 +60,8 @@ impl Connection {
     pub fn with_client(&self) -> Option<ClientConnection> {
         let Selector { family, protocol, id } = self.selector;
         let [port, client_port] = [0, 2].map(|at| u16::from_be_bytes([id[at], id[at + 1]]));
-        let (vip, client) = (self.local, address(family, &id, REMOTE_AT)?);
+        let vip = self.local;
+        let client = address(family, &id, REMOTE_AT)?;
         let is_remote = client != vip && !client.is_loopback();
         (protocol == TCP && is_remote).then_some(ClientConnection {
             vip,
@@ -216,7 +217,8 @@ impl Selector {
 
 /// Reads an `inet_diag_msg`.
 fn parse(message: &[u8], protocol: u8) -> Option<Connection> {
-    let (family, id) = (*message.first()?, field::<ID_LENGTH>(message, 4)?);
+    let family = *message.first()?;
+    let id = field::<ID_LENGTH>(message, 4)?;
     let local = address(family, &id, LOCAL_AT)?;
     Some(Connection { local, selector: Selector { family, protocol, id } })
 }

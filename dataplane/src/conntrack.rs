@@ -43,8 +43,8 @@ pub(crate) struct Conntrack {
 
 impl Conntrack {
     pub(crate) fn spawn() -> io::Result<Self> {
-        let ((table, tables), (found, loads)) =
-            (watch::channel(Table::new()), watch::channel(Loads::default()));
+        let (table, tables) = watch::channel(Table::new());
+        let (found, loads) = watch::channel(Loads::default());
         let (search_now, requests) = mpsc::sync_channel(1);
         let (sender, ended) = mpsc::sync_channel(1);
         let has_ended = Arc::new(Notify::new());
@@ -94,9 +94,12 @@ fn run(
     found: &watch::Sender<Loads>,
     report_ended: impl Fn(Vec<ClientConnection>),
 ) {
-    let (mut before, mut pause, mut is_logged) = (Table::new(), SEARCH_INTERVAL, false);
+    let mut before = Table::new();
+    let mut pause = SEARCH_INTERVAL;
+    let mut is_logged = false;
     while requests.recv_timeout(pause) != Err(RecvTimeoutError::Disconnected) {
-        let (begun, current) = (Instant::now(), table.borrow().clone());
+        let begun = Instant::now();
+        let current = table.borrow().clone();
         let mut ended = Vec::new();
         let result = search(table, &before, &mut ended);
         if !ended.is_empty() {

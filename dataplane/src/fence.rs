@@ -200,7 +200,8 @@ impl Fence {
     /// If the kernel refuses.
     pub fn replace_stopped(pin_dir: &Path) -> Result<(), FenceError> {
         for other in raw::Fence::stopped_beside(pin_dir)? {
-            let (own, mut gate) = (raw::Gate::adopt(pin_dir)?.vips()?, raw::Gate::adopt(&other)?);
+            let own = raw::Gate::adopt(pin_dir)?.vips()?;
+            let mut gate = raw::Gate::adopt(&other)?;
             let mut left = gate.vips()?;
             let before = left.len();
             left.retain(|vip, _| !own.contains_key(vip));

@@ -109,7 +109,9 @@ fn chain(message: NetfilterMessage) -> Option<(Dropping, bool)> {
     };
     let [drops, all] = [DROP, ChainAttribute::Use(0)].map(|sign| found.attributes.contains(&sign));
     let forward = Hook::Number(InetHookNumber::Forward.into());
-    let (mut table, mut chain, mut forwards) = (None, None, false);
+    let mut table = None;
+    let mut chain = None;
+    let mut forwards = false;
     for attribute in found.attributes {
         match attribute {
             ChainAttribute::Table(name) => table = Some(name),

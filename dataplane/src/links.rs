@@ -99,8 +99,12 @@ pub(crate) fn has_neighbours(flags: InterfaceFlags) -> bool {
 pub(crate) fn link(message: &LinkMessage) -> Option<(String, Link)> {
     let mut name = None;
     let mut mac = None;
-    let (mut mtu, mut group, mut is_veth, mut is_macvlan) = (0, 0, false, false);
-    let (mut parent, mut is_parent_elsewhere) = (None, false);
+    let mut mtu = 0;
+    let mut group = 0;
+    let mut is_veth = false;
+    let mut is_macvlan = false;
+    let mut parent = None;
+    let mut is_parent_elsewhere = false;
     for attribute in &message.attributes {
         if let LinkAttribute::IfName(value) = attribute {
             name = Some(value.clone());
@@ -124,7 +128,8 @@ pub(crate) fn link(message: &LinkMessage) -> Option<(String, Link)> {
     let up = message.header.flags.contains(up);
     let flags = InterfaceFlags::from_bits_truncate(message.header.flags.bits().cast_signed());
     let ours = is_macvlan && group == macvlan::GROUP && mac.is_some_and(Macvlan::is_virtual);
-    let (index, has_neighbours) = (message.header.index, has_neighbours(flags));
+    let index = message.header.index;
+    let has_neighbours = has_neighbours(flags);
     // For a veth, the attribute names its peer.
     let parent = parent.filter(|_| !is_veth && !is_parent_elsewhere);
     Some((name?, Link { index, up, mac, mtu, ours, has_neighbours, is_veth, parent }))

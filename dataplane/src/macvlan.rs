@@ -101,7 +101,8 @@ impl Macvlans {
         let links = links::list(&self.handle).await?;
         for macvlan in wanted {
             for link in links.values().filter(|link| !link.ours && link.is_like(macvlan, &links)) {
-                let (index, up) = (link.index, link.up);
+                let index = link.index;
+                let up = link.up;
                 self.delete(&ExistingMacvlan { index, macvlan: macvlan.clone(), up }).await?;
             }
         }

@@ -26,7 +26,8 @@ pub(crate) fn ruleset_generation() -> io::Result<u32> {
 
 pub(crate) fn ask_nftables(ask: NfTablesMessage, flags: u16) -> io::Result<Vec<NetfilterMessage>> {
     let all_families = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, 0);
-    let (socket, mut replies) = (Socket::new(NETLINK_NETFILTER)?, Vec::new());
+    let socket = Socket::new(NETLINK_NETFILTER)?;
+    let mut replies = Vec::new();
     request(&socket, NetfilterMessage::new(all_families, ask), flags, |reply| {
         // Another program's chain may have a name that is not UTF-8, and so can't be parsed.
         replies.extend(reply.ok());

@@ -85,7 +85,8 @@ pub(crate) async fn dump<T>(
             .dumps
             .request(message, SocketAddr::new(0, 0))
             .map_err(|_| failed(rtnetlink::Error::RequestFailed))?;
-        let (mut interrupted, mut ended) = (false, false);
+        let mut interrupted = false;
+        let mut ended = false;
         while let Some(answer) = answers.next().await {
             interrupted |= answer.header.flags & NLM_F_DUMP_INTR != 0;
             if let NetlinkPayload::InnerMessage(Trimmed(inner)) = answer.payload {

@@ -53,7 +53,8 @@ impl BatchSocket {
             message.serialize(&mut bytes[start..]);
         }
         self.0.send(&bytes, 0)?;
-        let (mut refused, mut lost) = (Vec::new(), None);
+        let mut refused = Vec::new();
+        let mut lost = None;
         // Read to the end even after an overflow, or the next batch would get these replies.
         for _ in 0..=BATCH_MAX {
             let reply = match self.0.recv_from_full() {

@@ -125,7 +125,8 @@ impl Nftables {
     }
 
     fn loads(&mut self, table: &Table) -> Loads {
-        let (open, mut loads) = (self.conntrack.loads(), Loads::default());
+        let open = self.conntrack.loads();
+        let mut loads = Loads::default();
         for (key, service) in table {
             for server in service.servers.iter().map(|server| (*key, server.address)) {
                 let mut load = open.by_server.get(&server).copied().unwrap_or_default();

@@ -33,7 +33,8 @@ fn write(SyncPace { threshold, period, refresh_s }: SyncPace) -> io::Result<()> 
 }
 
 pub(crate) fn read() -> io::Result<SyncPace> {
-    let ([threshold, period], [refresh_s]) = (numbers(THRESHOLD)?, numbers(REFRESH)?);
+    let [threshold, period] = numbers(THRESHOLD)?;
+    let [refresh_s] = numbers(REFRESH)?;
     Ok(SyncPace { threshold, period, refresh_s })
 }
 

@@ -51,7 +51,8 @@ impl Dropping {
             Protocol::Udp => "udp",
             Protocol::Sctp => "sctp",
         };
-        let (address, six) = (real.ip(), if real.is_ipv6() { "6" } else { "" });
+        let address = real.ip();
+        let six = if real.is_ipv6() { "6" } else { "" };
         let port = |prefix: String| match real.port() {
             0 => String::new(),
             port => format!(" {prefix}port {port}"),

@@ -81,7 +81,8 @@ pub fn required_changes(vip: IpAddr, setup: VipSetup) -> Vec<SystemChange> {
     };
     let mut all = Vec::new();
     if let Some(name) = module {
-        let (name, interface) = (name.to_owned(), interface.to_owned());
+        let name = name.to_owned();
+        let interface = interface.to_owned();
         all.push(SystemChange::Module { name, interface: interface.clone() });
         all.push(SystemChange::LinkUp(interface));
     }

@@ -97,14 +97,16 @@ impl Fence {
             loader.map_pin_path(shape.name, directory.join(shape.name));
         }
         let object = loader.load(layout::OBJECT).map_err(FenceError::load)?;
-        let (mut gate, mut transit) = (Gate::adopt(pin_dir)?, Transit::adopt(pin_dir)?);
+        let mut gate = Gate::adopt(pin_dir)?;
+        let mut transit = Transit::adopt(pin_dir)?;
         // Clear the stopped flag first: while it is set, the programs may remove VIPs from the
         // fence.
         transit.set_stopped(false)?;
         gate.rebuild_index()?;
         let programs = Programs::load(object, hook, &directory)?;
         let zones = Zones::open(&directory, zone_of)?;
-        let (mark_watch, pin_dir) = (maps::adopt(&directory, MARK_WATCH)?, pin_dir.to_owned());
+        let mark_watch = maps::adopt(&directory, MARK_WATCH)?;
+        let pin_dir = pin_dir.to_owned();
         Ok(Self { gate, transit, pin_dir, programs, zones, mark_watch, predecessors })
     }
 
@@ -151,10 +153,12 @@ impl Fence {
         budget: Duration,
         covers_all: bool,
     ) -> Result<Attached, FenceError> {
-        let (all, mut spent) = (interfaces::list()?, Duration::ZERO);
+        let all = interfaces::list()?;
+        let mut spent = Duration::ZERO;
         // Set the zones first: a link-local VIP is looked up by its zone.
         self.zones.set(&all)?;
-        let (mut attached, mut inspection) = (Attached::default(), self.programs.inspection());
+        let mut attached = Attached::default();
+        let mut inspection = self.programs.inspection();
         let mut unchanged = 0;
         each_side(&all, |interface, side| {
             let position = self.programs.position(&mut inspection, interface, side)?;
@@ -196,7 +200,8 @@ impl Fence {
     /// # Errors
     /// If the kernel cannot be queried.
     pub fn unguarded(&self) -> Result<Vec<String>, FenceError> {
-        let (mut unguarded, mut inspection) = (Vec::new(), self.programs.inspection());
+        let mut unguarded = Vec::new();
+        let mut inspection = self.programs.inspection();
         each_side(&interfaces::list()?, |interface, side| {
             if self.programs.position(&mut inspection, interface, side)? != Position::First {
                 unguarded.push(interface.name.clone());

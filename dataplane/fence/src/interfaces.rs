@@ -51,7 +51,9 @@ fn is_plain_bridge(link_info: &[u8]) -> bool {
 
 /// Every interface but the loopback. `getifaddrs` would also read every address.
 pub(crate) fn list() -> Result<Vec<Interface>, FenceError> {
-    let (mut interfaces, mut masters, mut plain_bridges) = (Vec::new(), Vec::new(), Vec::new());
+    let mut interfaces = Vec::new();
+    let mut masters = Vec::new();
+    let mut plain_bridges = Vec::new();
     let listed = dump(libc::RTM_GETLINK, &[0; IFINFOMSG], |kind, body| {
         let get = |wanted| attribute(body.get(IFINFOMSG..)?, wanted);
         let name = get(libc::IFLA_IFNAME);
@@ -59,7 +61,8 @@ pub(crate) fn list() -> Result<Vec<Interface>, FenceError> {
             && kind == libc::RTM_NEWLINK
             && u32_at(body, 8)?.cast_signed() & libc::IFF_LOOPBACK == 0
         {
-            let (index, ethernet) = (u32_at(body, 4)?, u16_at(body, 2)? == ETHERNET);
+            let index = u32_at(body, 4)?;
+            let ethernet = u16_at(body, 2)? == ETHERNET;
             let info = get(libc::IFLA_LINKINFO).unwrap_or_default();
             let driver = attribute(info, libc::IFLA_INFO_KIND);
             plain_bridges.extend(is_plain_bridge(info).then_some(index));

@@ -62,8 +62,11 @@ impl Connection {
         let mut words = line.split_ascii_whitespace();
         let protocol = words.next()?;
         let mut endpoint = || endpoint(words.next()?, words.next()?);
-        let (client, service, real) = (endpoint()?, endpoint()?, endpoint()?);
-        let (state, expires) = (words.next()?, words.next()?.parse().ok()?);
+        let client = endpoint()?;
+        let service = endpoint()?;
+        let real = endpoint()?;
+        let state = words.next()?;
+        let expires = words.next()?.parse().ok()?;
         let kind = match (protocol, client.port()) {
             ("IP", 0) => Kind::Template(None),
             ("TCP", 0) => Kind::Template(Some(crate::Protocol::Tcp)),

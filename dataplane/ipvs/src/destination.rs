@@ -144,10 +144,18 @@ impl DestinationStatus {
     /// destination's own family is unknown to this crate.
     pub(crate) fn read(bytes: &[u8], family: Family) -> Result<Option<Self>, Error> {
         let mut family = family.number();
-        let (mut ip, mut port, mut method, mut tunnel) = (None, 0, MASQUERADE, (0, 0, 0));
-        let (mut weight, mut upper, mut lower) = (0, 0, 0);
-        let (mut active, mut inactive, mut persistent) = (0, 0, 0);
-        let (mut stats, mut stats64) = (None, None);
+        let mut ip = None;
+        let mut port = 0;
+        let mut method = MASQUERADE;
+        let mut tunnel = (0, 0, 0);
+        let mut weight = 0;
+        let mut upper = 0;
+        let mut lower = 0;
+        let mut active = 0;
+        let mut inactive = 0;
+        let mut persistent = 0;
+        let mut stats = None;
+        let mut stats64 = None;
         for attribute in attribute::read(bytes) {
             let attribute = attribute?;
             match attribute.kind {

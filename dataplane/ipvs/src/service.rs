@@ -237,10 +237,18 @@ impl ServiceStatus {
     /// Decodes the attributes inside `IPVS_CMD_ATTR_SERVICE`. Returns `None` if this crate does not
     /// know the family or protocol. Such a service must belong to another program.
     pub(crate) fn read(bytes: &[u8]) -> Result<Option<Self>, Error> {
-        let (mut family, mut protocol, mut addressed) = (None, None, None);
-        let (mut port, mut mark, mut flags, mut timeout, mut netmask) = (0, 0, 0, 0, None);
-        let (mut scheduler, mut engine) = (String::new(), None);
-        let (mut stats, mut stats64) = (None, None);
+        let mut family = None;
+        let mut protocol = None;
+        let mut addressed = None;
+        let mut port = 0;
+        let mut mark = 0;
+        let mut flags = 0;
+        let mut timeout = 0;
+        let mut netmask = None;
+        let mut scheduler = String::new();
+        let mut engine = None;
+        let mut stats = None;
+        let mut stats64 = None;
         for attribute in attribute::read(bytes) {
             let attribute = attribute?;
             match attribute.kind {

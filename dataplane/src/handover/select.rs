@@ -64,7 +64,8 @@ impl Selector<'_> {
 
     /// The services that may have created this entry, the most specific first.
     fn candidates(&self, connection: &Connection) -> impl Iterator<Item = (&Key, &Existing)> {
-        let (address, port) = (connection.service.ip(), connection.service.port());
+        let address = connection.service.ip();
+        let port = connection.service.port();
         let family = Family::of(address);
         let at = |protocol, port| Some(Key::Address { protocol, address, port });
         let (keys, by_mark) = match connection.kind {

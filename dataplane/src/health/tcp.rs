@@ -48,7 +48,8 @@ impl Handshake {
 /// Reads any banner, since unread data would make the kernel send a reset. Returns its length.
 async fn close(mut stream: TcpStream) -> io::Result<usize> {
     stream.shutdown().await?;
-    let (mut banner, mut length) = ([0; 512], 0);
+    let mut banner = [0; 512];
+    let mut length = 0;
     while let read @ 1.. = stream.read(&mut banner).await? {
         length += read;
     }

@@ -114,7 +114,8 @@ fn take_v4(socket: &Socket) -> io::Result<Option<Arrival>> {
     let mut bytes = vec![0; PACKET_MAX];
     let mut space = nix::cmsg_space!(libc::in_pktinfo);
     let mut slices = [IoSliceMut::new(&mut bytes)];
-    let (fd, flags) = (socket.as_raw_fd(), MsgFlags::MSG_DONTWAIT);
+    let fd = socket.as_raw_fd();
+    let flags = MsgFlags::MSG_DONTWAIT;
     let message = recvmsg::<()>(fd, &mut slices, Some(&mut space), flags)?;
     let info = message.cmsgs()?.find_map(|control| {
         if let ControlMessageOwned::Ipv4PacketInfo(info) = control { Some(info) } else { None }
@@ -134,10 +135,12 @@ fn take_v6(socket: &Socket) -> io::Result<Option<Arrival>> {
     let mut bytes = vec![0; PACKET_MAX];
     let mut space = nix::cmsg_space!(libc::in6_pktinfo, libc::c_int);
     let mut slices = [IoSliceMut::new(&mut bytes)];
-    let (fd, flags) = (socket.as_raw_fd(), MsgFlags::MSG_DONTWAIT);
+    let fd = socket.as_raw_fd();
+    let flags = MsgFlags::MSG_DONTWAIT;
     let message = recvmsg::<SockaddrStorage>(fd, &mut slices, Some(&mut space), flags)?;
     let source = message.address.and_then(|from| Some(from.as_sockaddr_in6()?.ip()));
-    let (mut info, mut hops) = (None, None);
+    let mut info = None;
+    let mut hops = None;
     for control in message.cmsgs()? {
         if let ControlMessageOwned::Ipv6PacketInfo(value) = control {
             info = Some(value);

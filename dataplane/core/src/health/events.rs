@@ -188,7 +188,8 @@ impl Reporter {
                 smtp_alert: real.smtp_alert,
             });
         }
-        let (on_down, smtp_alert) = (real.notify_down.clone(), real.smtp_alert);
+        let on_down = real.notify_down.clone();
+        let smtp_alert = real.smtp_alert;
         reports.real.insert(real.address, LastReport { up, on_down, smtp_alert });
     }
 
@@ -212,7 +213,8 @@ impl Reporter {
                 smtp_alert: server.smtp_alert,
             });
         }
-        let (on_down, smtp_alert) = (server.quorum_down.clone(), server.smtp_alert);
+        let on_down = server.quorum_down.clone();
+        let smtp_alert = server.smtp_alert;
         reports.quorum = Some(LastReport { up, on_down, smtp_alert });
     }
 

@@ -34,7 +34,9 @@ impl Finding {
     /// it has no verdict until every `alpha` check has a verdict.
     #[must_use]
     pub fn of(checks: impl IntoIterator<Item = CheckState>) -> Self {
-        let (mut up, mut down, mut unproven) = (false, false, false);
+        let mut up = false;
+        let mut down = false;
+        let mut unproven = false;
         let mut adjustment = Adjustment::default();
         let mut complete = true;
         for CheckState { verdict, effect, alpha, probed: asked } in checks {

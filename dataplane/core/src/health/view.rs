@@ -107,7 +107,8 @@ impl VirtualServerHealth {
         real: BTreeMap<SocketAddr, Box<RealServerHealth>>,
         overrides: &Overrides,
     ) -> Self {
-        let (name, quorum) = (server.key(), before.unwrap_or(true));
+        let name = server.key();
+        let quorum = before.unwrap_or(true);
         let mut view = Self { name, real, live: 0, total: 0, pending_count: 0, quorum };
         view.count_all(server, overrides);
         view
@@ -276,7 +277,8 @@ impl Health {
         let Some(view) = self.servers.get_mut(&name) else { return false };
         let Some(known) = view.real.get_mut(&real.address) else { return false };
         let before = effective(server, real, known, overrides);
-        let (hold, was) = (known.hold(), (known.up, known.is_held()));
+        let hold = known.hold();
+        let was = (known.up, known.is_held());
         let pending = known.pending;
         known.record(server, real, finding);
         if let Some(damper) = &mut known.damper {

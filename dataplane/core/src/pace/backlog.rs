@@ -43,7 +43,8 @@ impl<Frame: Clone + Ord> Backlog<Frame> {
         mut request: impl FnMut(&Lane, Purpose) -> Turn,
         is_wanted: impl Fn(Purpose, &Frame) -> bool,
     ) -> Vec<Frame> {
-        let (mut taken, mut waits) = (Vec::new(), Vec::new());
+        let mut taken = Vec::new();
+        let mut waits = Vec::new();
         self.queues.retain(|(purpose, lane), queue| {
             while let Some(frame) = queue.order.pop_front() {
                 if !is_wanted(*purpose, &frame) {

@@ -153,7 +153,8 @@ pub fn missing(desired: &[Binding], actual: &[Bound]) -> Vec<Binding> {
 #[must_use]
 pub fn served_by_own(desired: &[Binding], actual: &[Bound]) -> BTreeSet<Zoned> {
     let wanted = by_vip(desired);
-    let (mut ours, mut served) = (BTreeSet::new(), BTreeSet::new());
+    let mut ours = BTreeSet::new();
+    let mut served = BTreeSet::new();
     for bound in actual {
         let Some(binding) = wanted.get(&bound.vip()) else { continue };
         if !bound.own && binding.is(bound) {
@@ -182,13 +183,13 @@ pub fn ahead_of_own(
     let wanted = by_vip(desired);
     // Walk the addresses backwards. On meeting one of the machine's own addresses, add its
     // interface to `behind` and its subnet to `beside`.
-    let (mut behind, mut beside) = (BTreeSet::new(), BTreeSet::new());
-    let (mut ours, mut ahead) = (Vec::new(), BTreeSet::new());
+    let mut behind = BTreeSet::new();
+    let mut beside = BTreeSet::new();
+    let mut ours = Vec::new();
+    let mut ahead = BTreeSet::new();
     for bound in actual.iter().rev().filter(|bound| bound.address.is_ipv4() && bound.scope == 0) {
-        let (binding, place) = (
-            wanted.get(&bound.vip()),
-            (&bound.interface, Network::of(bound.address, bound.prefix)),
-        );
+        let binding = wanted.get(&bound.vip());
+        let place = (&bound.interface, Network::of(bound.address, bound.prefix));
         // A VIP that was added manually does not count as a host address.
         if binding.is_none() && !owned.contains(&bound.vip()) {
             // A secondary address is listed after all primaries, whatever their subnet.

@@ -69,8 +69,8 @@ impl SourceTable {
         };
         let host_prefix = if to.is_ipv4() { 32 } else { 128 };
         let rank = |bound: &&Bound| {
-            let (network, here) =
-                (Network::of(bound.address, bound.prefix), bound.interface == *interface);
+            let network = Network::of(bound.address, bound.prefix);
+            let here = bound.interface == *interface;
             [
                 network.contains(to),
                 network.contains(picked),

@@ -88,7 +88,8 @@ pub fn refused<E>(
             good.clone().into_iter().chain(more).collect::<Table>()
         };
         let Some(mut why) = ask(&with(&good, &rest))? else { return Ok(bad) };
-        let (mut taken, mut not_taken) = (0, rest.len());
+        let mut taken = 0;
+        let mut not_taken = rest.len();
         while not_taken - taken > 1 {
             let middle = taken.midpoint(not_taken);
             match ask(&with(&good, &rest[..middle]))? {
@@ -131,7 +132,8 @@ pub fn ruleset_change(name: &str, before: &Table, after: &Table) -> Option<Strin
     if before.is_empty() || after.is_empty() {
         return None;
     }
-    let (mut text, mut deletions) = (String::new(), String::new());
+    let mut text = String::new();
+    let mut deletions = String::new();
     for (chain, _) in before.iter().filter(|(chain, rules)| after.get(*chain) != Some(rules)) {
         line(&mut text, &format!("flush chain inet {name} {chain}"));
         if !after.contains_key(chain) {
@@ -147,7 +149,8 @@ pub fn ruleset_change(name: &str, before: &Table, after: &Table) -> Option<Strin
 
 /// The rules of each chain. [`SERVICES`] leads to a service's chain, and that to a real server's.
 fn chains(table: &Table) -> BTreeMap<String, String> {
-    let (mut chains, mut lookups) = (BTreeMap::new(), PortLookups::default());
+    let mut chains = BTreeMap::new();
+    let mut lookups = PortLookups::default();
     for (key, service) in table.iter().filter(|(key, service)| unservable(key, service).is_none()) {
         chains.entry(SERVICES.to_owned()).or_default();
         let open: Vec<&Server> =
@@ -263,7 +266,8 @@ pub fn split_counters(listed: &str) -> (String, BTreeMap<(Key, SocketAddr), u64>
             count.parse().ok()?,
         ))
     };
-    let (mut text, mut counts) = (String::new(), BTreeMap::new());
+    let mut text = String::new();
+    let mut counts = BTreeMap::new();
     for rule in listed.lines() {
         if let Some((rule, server, count)) = parse(rule) {
             line(&mut text, &rule);

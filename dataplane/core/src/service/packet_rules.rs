@@ -23,7 +23,8 @@ pub struct PacketRules {
 impl PacketRules {
     #[must_use]
     pub fn of(config: &Config) -> Self {
-        let (mut rules, mut vips) = (Self::default(), None);
+        let mut rules = Self::default();
+        let mut vips = None;
         for server in &config.virtual_servers {
             let targets = source_nat_targets(server);
             if targets.is_empty() && !server.has_port_set() {

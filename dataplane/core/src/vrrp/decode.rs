@@ -276,7 +276,8 @@ fn check_length(
         (true, VrrpVersion::V3) => (4, 0),
         (false, VrrpVersion::V2 | VrrpVersion::V3) => (16, 0),
     };
-    let (need, have) = (FIXED + usize::from(count) * each + after, payload.len());
+    let need = FIXED + usize::from(count) * each + after;
+    let have = payload.len();
     match have.checked_sub(need) {
         None => Err(Malformed::TooShort { need, have }),
         // RFC 9568, 5.2.5: an advert without addresses must be ignored. Version 2 is accepted,

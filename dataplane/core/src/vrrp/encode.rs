@@ -70,7 +70,8 @@ pub fn encode(advert: &Advert, envelope: &Envelope) -> Result<Vec<u8>, EncodeErr
 }
 
 fn payload(advert: &Advert, envelope: &Envelope) -> Result<Vec<u8>, EncodeError> {
-    let (v4, version) = (envelope.source.is_ipv4(), advert.version);
+    let v4 = envelope.source.is_ipv4();
+    let version = advert.version;
     let one_family = |address: &IpAddr| address.is_ipv4() == v4;
     if !advert.addresses.iter().chain([&envelope.destination]).all(one_family) {
         return Err(EncodeError::MixedFamilies);

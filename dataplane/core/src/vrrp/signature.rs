@@ -90,8 +90,8 @@ impl Authenticator {
         let Some((advert, trailer)) = received.split_trailer() else {
             return self.settings.mode != HmacMode::Enforce;
         };
-        let (source, time) =
-            (received.source(), u64::from_be_bytes(std::array::from_fn(|at| trailer[4 + at])));
+        let source = received.source();
+        let time = u64::from_be_bytes(std::array::from_fn(|at| trailer[4 + at]));
         self.last_received.retain(|_, last| is_recent(self.window_s, *last, unix));
         let is_valid = is_recent(self.window_s, time, unix)
             && self.last_received.get(&source) < Some(&time)
