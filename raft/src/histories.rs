@@ -64,7 +64,8 @@ impl Histories {
     /// Records that `peer` has compared and found no fork. That proves nothing if it has no
     /// checkpoints, and is further ahead than its digests reach.
     fn record_agreement(&self, peer: NodeId, theirs: Option<HistoryPosition>) {
-        let (theirs, applied) = (theirs.unwrap_or_default(), self.state.borrow().applied);
+        let theirs = theirs.unwrap_or_default();
+        let applied = self.state.borrow().applied;
         let lead = theirs.applied.saturating_sub(applied);
         if theirs.checkpoint.is_some() || lead < DIGESTS_KEPT as u64 {
             self.record(peer, None);
@@ -88,7 +89,8 @@ impl Histories {
 
     /// Waits until this member has applied as much as `theirs`, and so can compare.
     pub async fn catch_up_with(&self, theirs: Option<HistoryPosition>) {
-        let (mut states, applied) = (self.state.clone(), theirs.unwrap_or_default().applied);
+        let mut states = self.state.clone();
+        let applied = theirs.unwrap_or_default().applied;
         drop(states.wait_for(|state| state.applied >= applied).await);
     }
 

@@ -62,7 +62,8 @@ impl ConnectivityFault {
     #[must_use]
     pub fn new(interface: &str, network: Network, cut_off: bool, why: impl Into<Problem>) -> Self {
         let Problem { reason: why, remedy } = why.into();
-        let (interface, since) = (interface.to_owned(), Revision::default());
+        let interface = interface.to_owned();
+        let since = Revision::default();
         Self {
             interface,
             network,

@@ -89,7 +89,8 @@ impl<'a> TrackedItem<'a> {
         fn same<T: PartialEq>([before, after]: [Option<T>; 2]) -> bool {
             before.is_some() && before == after
         }
-        let (both, name) = ([before, after], self.name);
+        let both = [before, after];
+        let name = self.name;
         match self.kind {
             ItemKind::Script => same(both.map(|config| {
                 config.scripts.get(name).map(|item| (&item.script.command, &item.script_at))

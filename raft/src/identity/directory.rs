@@ -309,7 +309,8 @@ fn read(dir: &Path) -> Result<(Settings, Identity), Error> {
     let path = dir.join(SETTINGS);
     let settings = Settings::parse(&files::read(&path)?, &path)?;
     settings.check().map_err(|why| Error::damaged(&path, why))?;
-    let (cluster, node) = (settings.cluster.clone(), settings.node);
+    let cluster = settings.cluster.clone();
+    let node = settings.node;
 
     let path = dir.join(CA);
     let ca_pem = files::read(&path)?;

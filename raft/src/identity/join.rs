@@ -33,7 +33,8 @@ pub fn found(
     check_name(name)?;
     let addresses = addresses.into();
     addresses.check()?;
-    let (cluster, node) = (names::new_cluster(), NodeId(1));
+    let cluster = names::new_cluster();
+    let node = NodeId(1);
     let new_directory = NewDirectory::take(dir)?;
     let authority = Authority::found(&cluster)?;
     let key = authority::new_key()?;
@@ -123,7 +124,8 @@ pub fn answer_join(
 pub fn complete_join(pending: PendingJoin, answer: JoinResponse) -> Result<Directory, Error> {
     let unusable = |why: &str| Error::JoinAnswer(why.to_owned());
     let PendingJoin { new_directory, name, addresses, token, key, .. } = pending;
-    let (node, cluster) = (NodeId(answer.node), answer.cluster);
+    let node = NodeId(answer.node);
+    let cluster = answer.cluster;
     if !names::is_cluster(&cluster) || node == NodeId(0) {
         return Err(unusable("its cluster id or node id is malformed"));
     }

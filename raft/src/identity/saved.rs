@@ -63,7 +63,8 @@ impl SavedFile {
         let (sender, mut changes) = watch::channel(self.read::<T>(&dir));
         tokio::spawn(async move {
             while changes.changed().await.is_ok() {
-                let (dir, value) = (dir.clone(), changes.borrow_and_update().clone());
+                let dir = dir.clone();
+                let value = changes.borrow_and_update().clone();
                 let save = move || self.save(&dir, &value);
                 if let Ok(Err(error)) = tokio::task::spawn_blocking(save).await {
                     tracing::warn!("{error}; after a restart, {loss}");

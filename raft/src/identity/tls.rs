@@ -230,7 +230,8 @@ pub(super) fn check_certificate(
     let Claims { subject, node_rights: rights, .. } =
         names::of_certificate(&der).ok_or("it is not a node certificate")?;
     if subject.cluster != cluster || subject.principal != Principal::Node(node) {
-        let (theirs, who) = (subject.cluster, subject.principal);
+        let theirs = subject.cluster;
+        let who = subject.principal;
         return Err(format!(
             "it is for {who} of cluster {theirs}, not for node {node} of cluster {cluster}"
         ));

@@ -185,7 +185,8 @@ impl Client {
 
     /// Checks whether the peer responds, by uploading an empty piece.
     async fn probe(&self) -> Result<(), RpcError> {
-        let (action, limit) = (RPCTypes::InstallSnapshot, self.network.append_limit);
+        let action = RPCTypes::InstallSnapshot;
+        let limit = self.network.append_limit;
         if self.network.peers.histories.is_forked(self.target) {
             return Err(self.rpc_error(action, limit, &another_history()));
         }
@@ -241,7 +242,8 @@ impl Client {
     }
 
     fn timeout(&self, action: RPCTypes, limit: Duration) -> RpcError {
-        let (id, target) = (self.network.me.0, self.target.0);
+        let id = self.network.me.0;
+        let target = self.target.0;
         RPCError::Timeout(openraft::error::Timeout { action, id, target, timeout: limit })
     }
 
@@ -311,7 +313,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let (term, message) = (rpc.vote.leader_id.term, self.vote_request(&rpc).await?);
+        let term = rpc.vote.leader_id.term;
+        let message = self.vote_request(&rpc).await?;
         if self.target.is_spare() {
             return self.network.spare.vote(self.target, &rpc);
         }
@@ -324,7 +327,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
-        let (term, message) = (rpc.vote.leader_id.term, self.vote_request(&rpc).await?);
+        let term = rpc.vote.leader_id.term;
+        let message = self.vote_request(&rpc).await?;
         if self.target.is_spare() {
             return self.network.spare.vote(self.target, &rpc);
         }
@@ -337,7 +341,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RpcError> {
-        let (term, message) = (rpc.from_leader().leader_id.term, self.message(wire::encode(&rpc)));
+        let term = rpc.from_leader().leader_id.term;
+        let message = self.message(wire::encode(&rpc));
         let send = |mut peer: Service, message| async move { peer.transfer_leader(message).await };
         self.exchange((RPCTypes::TransferLeader, term), option.hard_ttl(), message, send).await
     }

@@ -66,7 +66,8 @@ pub(crate) async fn query_leader(
     }
     let voters = answer.voters.into_iter().map(NodeId).collect();
     let response: VoteResponse<TypeConfig> = wire::decode(&answer.payload).ok()?;
-    let (end, applied) = (log_end(response.last_log_id), answer.applied.unwrap_or_default());
+    let end = log_end(response.last_log_id);
+    let applied = answer.applied.unwrap_or_default();
     let log = PeerLog { end, applied, committed: answer.committed, voters };
     Some(LeaderReply::Follows { vote: response.vote, log })
 }

@@ -171,7 +171,8 @@ impl RaftRpc for RaftHandler {
             return Err(Status::permission_denied("only a witness copies snapshots"));
         };
         let CopySnapshotRequest { min_index, max_index } = request.into_inner();
-        let (engine, signatures) = (self.engine(), Arc::clone(&self.signatures));
+        let engine = self.engine();
+        let signatures = Arc::clone(&self.signatures);
         let members = engine.raft.server_metrics().borrow_watched().membership_config.clone();
         let mut parcel = None;
         if let Some(peer) = members.get_node(&witness.0)
@@ -235,8 +236,8 @@ impl RaftRpc for RaftHandler {
             return Ok(Response::new(refusal));
         }
         self.may_vote(&rpc).await?;
-        let (raft, mut request) =
-            (&self.engine().raft, VoteRequest::new(rpc.vote, rpc.last_log_id));
+        let raft = &self.engine().raft;
+        let mut request = VoteRequest::new(rpc.vote, rpc.last_log_id);
         if rpc.leadership_transfer {
             let own = raft.with_raft_state(|state| *state.vote_ref()).await;
             request.leadership_transfer_from = Some(own.map_err(stopped)?);

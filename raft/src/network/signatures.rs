@@ -63,7 +63,8 @@ impl Signatures {
 
     /// `None` if this node can't sign.
     pub(super) fn sign_snapshot(&self, snapshot: &[u8]) -> Option<Vec<u8>> {
-        let (identity, (body, _)) = (self.channels.identity()?, split(frame::json_of(snapshot)?));
+        let identity = self.channels.identity()?;
+        let (body, _) = split(frame::json_of(snapshot)?);
         let digest = digest(SNAPSHOT, body);
         let mut last = self.last_snapshot.lock().unwrap_or_else(PoisonError::into_inner);
         if last.0 != digest {

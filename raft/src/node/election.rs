@@ -90,7 +90,8 @@ async fn follow(raft: Raft, me: NodeId, send: watch::Sender<Leadership>) {
         let seen = observe(&raft, me);
         send.send_if_modified(|now| {
             let first = if now.is_of(&seen) { &*now } else { &seen };
-            let (since, first_voter_sets) = (first.since, Arc::clone(&first.first_voter_sets));
+            let since = first.since;
+            let first_voter_sets = Arc::clone(&first.first_voter_sets);
             let next = Leadership { since, first_voter_sets, ..seen };
             let changed = *now != next;
             *now = next;
@@ -112,7 +113,8 @@ impl RaftNode {
     /// Starts an election, unless `term` is over. As in a transfer, the voters do not wait for their
     /// election timeout.
     pub(super) async fn begin_election(&self, term: u64) -> Result<(), ElectionError> {
-        let (raft, vote) = (&self.engine().raft, self.vote().await?);
+        let raft = &self.engine().raft;
+        let vote = self.vote().await?;
         if vote.leader_id.term > term {
             return Ok(());
         }

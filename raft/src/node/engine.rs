@@ -73,7 +73,8 @@ impl EngineContext {
         machine: StateMachine,
     ) -> Result<(Arc<Engine>, oneshot::Receiver<StateMachine>), StartError> {
         let settings = self.settings.borrow().clone();
-        let (config, timing) = (Arc::new(settings.config()?), settings.timing);
+        let config = Arc::new(settings.config()?);
+        let timing = settings.timing;
         let vote_at_start = self.vote().await?;
         let votes_from = match &vote_at_start {
             Some(vote) if vote.committed => Instant::now() + timing.election_max,

@@ -31,7 +31,8 @@ pub(super) async fn run(inner: Weak<Inner>) -> Option<()> {
     loop {
         leadership.wait_for(|current| current.is_leader).await.map(drop).ok()?;
         let node = RaftNode { inner: inner.upgrade()? };
-        let (last, every) = (&node.inner.last_round, node.timing().round_interval());
+        let last = &node.inner.last_round;
+        let every = node.timing().round_interval();
         if last.lock().elapsed() >= every {
             last.record();
             // An engine that is being replaced refuses, and the next round tries again.

@@ -44,7 +44,8 @@ impl RaftNode {
     /// Sleeps between two polls: for `span` or, in an idle cluster, for up to [`IDLE_INTERVAL`] more.
     /// A fault in the renewals ends the longer sleep at once.
     pub fn pause(&self, span: Duration) -> impl Future<Output = ()> + use<> {
-        let (now, mut status) = (boot_now(), self.inner.renewals.is_well.subscribe());
+        let now = boot_now();
+        let mut status = self.inner.renewals.is_well.subscribe();
         let (is_well, since) = *status.borrow();
         let is_idle = is_well && now.since(since) > IDLE_INTERVAL && self.has_leader();
         async move {
@@ -61,7 +62,8 @@ impl RaftNode {
     /// How long there may be no contact with the leader, or on the leader with a quorum, before this
     /// node counts as having no leader.
     pub(super) fn leader_silence_limit(&self) -> Duration {
-        let (leader, liveness) = (self.inner.leadership.borrow().leader, self.liveness());
+        let leader = self.inner.leadership.borrow().leader;
+        let liveness = self.liveness();
         let liveness = liveness.borrow();
         let may_be_idle =
             liveness.has_quorum && leader.is_some_and(|node| !liveness.failed.contains_key(&node));

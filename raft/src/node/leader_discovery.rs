@@ -143,12 +143,15 @@ impl RaftNode {
     }
 
     fn ask_all(&self) -> JoinSet<(NodeId, Option<LeaderReply>)> {
-        let (engine, limit) = (self.engine(), self.settings().election_limit());
+        let engine = self.engine();
+        let limit = self.settings().election_limit();
         let metrics = engine.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let mut asking = JoinSet::new();
         for (id, peer) in metrics.membership_config.membership().nodes() {
-            let (peers, me, node) = (Arc::clone(&engine.peers), self.node(), NodeId(*id));
+            let peers = Arc::clone(&engine.peers);
+            let me = self.node();
+            let node = NodeId(*id);
             if node != me && !node.is_spare() {
                 let address = peer.address.clone();
                 asking.spawn(async move {
@@ -175,7 +178,8 @@ impl RaftNode {
 
     /// Learns from the peers how far the log is committed. Returns whether any replied.
     async fn ask_for_applied(&self) -> bool {
-        let (raft, rollbacks) = (&self.engine().raft, &self.inner.rollbacks);
+        let raft = &self.engine().raft;
+        let rollbacks = &self.inner.rollbacks;
         // openraft has published its membership by the time that it answers this.
         _ = raft.with_raft_state(|_| ()).await;
         let mut has_replies = false;

@@ -232,7 +232,8 @@ impl RaftNode {
 
     /// Makes this node the only voter of a new cluster, and waits until this node is the leader.
     pub async fn found(&self) -> Result<(), StartError> {
-        let (engine, settings) = (self.engine(), self.settings());
+        let engine = self.engine();
+        let settings = self.settings();
         let me = Peer { name: settings.name.clone(), address: settings.address.clone() };
         let members = std::collections::BTreeMap::from([(settings.node.0, me)]);
         match engine.raft.initialize(members).await {

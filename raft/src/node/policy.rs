@@ -34,8 +34,10 @@ pub(super) async fn run(inner: Weak<Inner>) -> Option<()> {
     loop {
         let node = RaftNode { inner: inner.upgrade()? };
         let PolicyState { standings, reasons, .. } = &node.inner.policy;
-        let (mut standings, mut reasons) = (standings.subscribe(), reasons.subscribe());
-        let (mut leadership, mut liveness) = (node.leadership(), node.liveness());
+        let mut standings = standings.subscribe();
+        let mut reasons = reasons.subscribe();
+        let mut leadership = node.leadership();
+        let mut liveness = node.liveness();
         let mut stalled = node.engine().stalled.clone();
         let mut won_spare = node.won_spare();
         leadership.mark_unchanged();
@@ -76,7 +78,8 @@ impl RaftNode {
 
     /// Records what the reports and the leases say about the members.
     pub fn record_standings(&self, standings: Standings) {
-        let (known, new) = (&self.inner.policy.standings, Some(standings));
+        let known = &self.inner.policy.standings;
+        let new = Some(standings);
         if *known.borrow() != new {
             known.send_replace(new);
         }
@@ -108,14 +111,16 @@ impl RaftNode {
 
     /// Returns the time until the policy's next timer.
     async fn poll_policy(&self) -> Option<Duration> {
-        let (engine, settings) = (self.engine(), self.settings());
+        let engine = self.engine();
+        let settings = self.settings();
         let timing = settings.timing;
         // The only voter must first find out whether it was rolled back.
         engine
             .raft
             .runtime_config()
             .elect(!settings.is_patient || !status::votes_alone(&engine.raft));
-        let (peers, now) = (self.peers(), boot_now());
+        let peers = self.peers();
+        let now = boot_now();
         let mut decision = self.policy().poll(&peers, now);
         // After a start, the old leader gets the time to reach this node.
         let had_leader =
@@ -129,7 +134,8 @@ impl RaftNode {
             decision = self.policy().poll_without_leader(&peers, vote, pause, boot_now());
         }
         if let Some(decision) = decision {
-            let (node, term) = (self.clone(), peers.term);
+            let node = self.clone();
+            let term = peers.term;
             let execution = async move {
                 if let Err(error) = node.execute(decision, term).await {
                     tracing::info!(%error, "could not change the leader");
@@ -189,8 +195,8 @@ impl RaftNode {
         let liveness = self.liveness().borrow().clone();
         let standings = self.inner.policy.standings.borrow().clone();
         let mut reports = self.inner.policy.reports.borrow().clone();
-        let (Members { voters, learners, voter_sets }, replies) =
-            (self.members(), self.last_replies());
+        let Members { voters, learners, voter_sets } = self.members();
+        let replies = self.last_replies();
         let row = |node: NodeId| {
             let standing = standings.as_ref().and_then(|all| all.members.get(&node));
             let peer = Peer {

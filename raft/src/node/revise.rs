@@ -38,7 +38,8 @@ impl RaftNode {
         let limit = self.settings().part_bytes();
         let parts = blocking(move || Ok(base.parts(&next, note, limit))).await;
         let parts = parts.map_err(|error| ProposeError::Rejected(error.to_string()))?;
-        let (mut follows, mut unsupported) = (None, None);
+        let mut follows = None;
+        let mut unsupported = None;
         for mut part in parts.into_iter().take_while(|_| is_wanted()) {
             part.follows = follows;
             let is_last = matches!(part.then, NextStep::Commit { .. });

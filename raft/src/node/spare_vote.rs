@@ -32,7 +32,8 @@ impl RaftNode {
     /// Whether this node has won the spare among its voters, and is a quorum with it.
     #[must_use]
     pub fn uses_spare_vote(&self) -> bool {
-        let (won, host) = (*self.inner.spare_vote.won.borrow(), self.node());
+        let won = *self.inner.spare_vote.won.borrow();
+        let host = self.node();
         won.is_some_and(|spare| StandIn { spare, host }.is_in_use(&self.voter_sets()))
     }
 

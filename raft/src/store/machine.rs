@@ -156,11 +156,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Vec<u8>) -> io::Result<()> {
-        let (meta, file) = (meta.clone(), Arc::clone(&self.file));
+        let meta = meta.clone();
+        let file = Arc::clone(&self.file);
         let content = blocking(move || {
             let mut content = Content::decode(&snapshot)?;
             if content.meta.last_log_id != meta.last_log_id {
-                let (inside, outside) = (content.meta.last_log_id, meta.last_log_id);
+                let inside = content.meta.last_log_id;
+                let outside = meta.last_log_id;
                 return Err(io::Error::new(
                     io::ErrorKind::InvalidData,
                     format!(
@@ -264,8 +266,11 @@ fn log_grants(state: &State, index: u64) {
         };
         let holder = lease.holder.and_then(|holder| state.members.get(&holder));
         // An empty holder means that the lease was released and no node serves the group.
-        let (boot_ns, holder) = (boot_now().0, holder.map_or("", |member| &member.name));
-        let (epoch, group, waits) = (index, name, state.renews_with_voters());
+        let boot_ns = boot_now().0;
+        let holder = holder.map_or("", |member| &member.name);
+        let epoch = index;
+        let group = name;
+        let waits = state.renews_with_voters();
         tracing::debug!(target: GRANTS, boot_ns, epoch, waits, holder, group, "granted");
     }
 }

@@ -103,7 +103,8 @@ impl Condition {
     /// A condition with the usual severity of its code.
     #[must_use]
     pub fn new(code: Code, problem: impl Into<Problem>) -> Self {
-        let (severity, Problem { reason, remedy }) = (code.severity(), problem.into());
+        let severity = code.severity();
+        let Problem { reason, remedy } = problem.into();
         let (subject, cause, since, is_expected) = Default::default();
         Self { severity, code, subject, reason, remedy, cause, since, is_expected }
     }

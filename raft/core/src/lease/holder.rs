@@ -197,7 +197,8 @@ impl Holder {
                 && *repeat_at <= now
             {
                 *repeat_at = next;
-                let (group, epoch) = (*group, holding.epoch);
+                let group = *group;
+                let epoch = holding.epoch;
                 self.commands.push_back(HolderCommand::Release { group, epoch });
             }
         }

@@ -109,7 +109,8 @@ impl State {
     }
 
     fn transact(&mut self, index: u64, at: u64, commands: &[Command]) -> Outcome {
-        let (mut next, mut outcome) = (self.clone(), Outcome::Done);
+        let mut next = self.clone();
+        let mut outcome = Outcome::Done;
         for command in commands {
             let before = next.event_context(command);
             outcome = next.change(index, at, command);
@@ -189,7 +190,8 @@ impl State {
         if self.is_rehearsing() {
             return;
         }
-        let (groups, shares) = (self.groups_of(next), self.shares_of(next));
+        let groups = self.groups_of(next);
+        let shares = self.shares_of(next);
         self.retire_departing(index, next, &groups, &shares);
         (self.groups, self.shares) = (Arc::new(groups), Arc::new(shares));
         let kept: BTreeSet<GroupId> = self.all_groups().map(|(_, group)| *group).collect();

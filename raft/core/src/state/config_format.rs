@@ -188,7 +188,9 @@ fn breaks_earlier_rules(config: &Config) -> bool {
         };
         instance.virtual_ipaddress.is_empty() || instance.vips().any(is_free)
     };
-    let (mut services, mut destinations, mut serves_itself) = (0, 0, false);
+    let mut services = 0;
+    let mut destinations = 0;
+    let mut serves_itself = false;
     for server in &config.virtual_servers {
         for service in config.service_matches(server) {
             services += 1;

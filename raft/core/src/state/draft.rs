@@ -95,7 +95,9 @@ impl State {
         let part = |changes, then| Part { base: self.revision, follows: None, changes, then };
         let all = next.changes_since(&self.config);
         let count = all.len();
-        let (mut parts, mut changes, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut changes = Vec::new();
+        let mut bytes = 0;
         for (sent, change) in all.into_iter().enumerate() {
             let length = json_length(&change) + 1;
             if bytes > 0 && bytes + length > limit {

@@ -222,7 +222,8 @@ impl State {
     }
 
     pub fn find_revision(&self, asked: Revision) -> Result<RevisionView<'_>, RevisionNotFound> {
-        let (mut below, mut above) = (None, None);
+        let mut below = None;
+        let mut above = None;
         for kept in self.revisions() {
             if kept.revision == asked {
                 return Ok(kept);

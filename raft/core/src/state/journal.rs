@@ -192,7 +192,8 @@ impl Journal {
             let instances = rest.instances.extract_if(.., |name| named.contains(name)).collect();
             let mut part =
                 Event::new(*at_unix_ms, EventKind::Moved(Move { instances, ..rest.clone() }));
-            let (silent_ms, precision) = (Some(outage.ms), Some(outage.precision));
+            let silent_ms = Some(outage.ms);
+            let precision = Some(outage.precision);
             part.account = MoveDetails { why: account.why.clone(), silent_ms, precision };
             if rest.instances.is_empty() {
                 self.events.remove(index);

@@ -8,7 +8,8 @@ use super::{Command, FIRST, Member, OperatorAction, Outcome, State, Withdrawal};
 impl Member {
     /// A member that has never started.
     pub(super) fn new(name: &str, address: &str, role: Role) -> Self {
-        let (name, address) = (name.to_owned(), address.to_owned());
+        let name = name.to_owned();
+        let address = address.to_owned();
         Self { name, address, role, drained: false, votes: true, incarnation: 0, format: FIRST }
     }
 }
@@ -87,7 +88,8 @@ impl State {
                 return refused;
             }
         }
-        let (node, role) = (NodeId(index), member.role);
+        let node = NodeId(index);
+        let role = member.role;
         self.members.insert(node, member);
         self.reconcile_shares(index, at);
         Outcome::Admitted { node, role }

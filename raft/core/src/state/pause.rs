@@ -53,7 +53,8 @@ impl State {
     pub(super) fn change_pause(&mut self, at: u64, change: &PauseChange) -> Outcome {
         match change.clone() {
             PauseChange::Begin { duration_ms: left_ms, author, message } => {
-                let (index, until_unix_ms) = (self.applied, at.saturating_add(left_ms));
+                let index = self.applied;
+                let until_unix_ms = at.saturating_add(left_ms);
                 self.pause = Some(Pause { index, left_ms, until_unix_ms, author, message });
             }
             PauseChange::Countdown { index, left_ms } => {

@@ -44,7 +44,8 @@ impl State {
         self.applied = self.applied.saturating_add(RECOVERY_GAP);
         let epoch = Epoch(self.applied);
         for lease in self.leases.values_mut() {
-            let (since_unix_ms, holder) = (lease.since_unix_ms, Some(LOST));
+            let since_unix_ms = lease.since_unix_ms;
+            let holder = Some(LOST);
             *lease = Lease { since_unix_ms, epoch, holder, ..Lease::default() };
         }
         // The lost cluster's revocations name its nodes, whose ids the new cluster reuses.

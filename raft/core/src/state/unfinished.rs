@@ -59,7 +59,8 @@ impl State {
     /// Notes the virtual servers that `next` adds. None is new if it may inherit clients: from a
     /// virtual server or a group that is replaced, or from what served before the first revision.
     pub(super) fn note_new_servers(&mut self, next: &Config) {
-        let (mut added, mut removed) = (Vec::new(), BTreeSet::new());
+        let mut added = Vec::new();
+        let mut removed = BTreeSet::new();
         for difference in next.virtual_servers.since(&self.config.virtual_servers) {
             match (difference.before, difference.after) {
                 (None, Some(_)) => added.push(difference.key),

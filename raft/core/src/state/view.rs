@@ -99,7 +99,8 @@ impl State {
         mine.map(|(name, group, instance, lease)| {
             let open = |vip: &&Vip| !elsewhere.blocks(instance, vip);
             let vips = instance.vips().filter(open).collect();
-            let (epoch, handover) = (lease.epoch, lease.handover);
+            let epoch = lease.epoch;
+            let handover = lease.handover;
             HeldInstance { group, epoch, name, instance, vips, handover }
         })
         .collect()
