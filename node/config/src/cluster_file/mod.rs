@@ -129,7 +129,9 @@ pub fn with_port(host: &str) -> String {
 /// place of the other, so that line numbers stay right.
 #[must_use]
 pub fn split(text: &str) -> (String, String) {
-    let (mut section, mut document, mut is_in_section) = (String::new(), String::new(), false);
+    let mut section = String::new();
+    let mut document = String::new();
+    let mut is_in_section = false;
     let mut has_seen_header = false;
     for line in text.split_inclusive('\n') {
         let header = line.trim_start().strip_prefix('[');

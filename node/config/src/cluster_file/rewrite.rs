@@ -149,7 +149,8 @@ fn counterparts(items: &[Item], others: &[Item]) -> Vec<Option<usize>> {
     fn service(item: &Item) -> String {
         name(item) + item.get("protocol").and_then(Item::as_str).unwrap_or("tcp")
     }
-    let (mut found, mut is_taken) = (vec![None; items.len()], vec![false; others.len()]);
+    let mut found = vec![None; items.len()];
+    let mut is_taken = vec![false; others.len()];
     for key_of in [content, service, name] {
         let mut free = BTreeMap::<_, Vec<_>>::new();
         for index in (0..others.len()).rev().filter(|index| !is_taken[*index]) {
@@ -177,7 +178,8 @@ fn set_elements(list: &mut Item, elements: Vec<(Option<usize>, Item)>) {
         *list = Item::ArrayOfTables(items.into_iter().flat_map(Item::into_table).collect());
         return;
     };
-    let (gaps, length) = (gaps(array), array.len());
+    let gaps = gaps(array);
+    let length = array.len();
     let has_short_forms = array.iter().any(Value::is_str);
     array.clear();
     for value in items.into_iter().flat_map(Item::into_value) {

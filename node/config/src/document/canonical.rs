@@ -26,7 +26,9 @@ pub(crate) fn virtual_server(server: &mut VirtualServer) {
         persistence.granularity =
             persistence.granularity.filter(|prefix| *prefix != family.longest_prefix());
     }
-    let (kind, alpha, inhibit) = (server.lb_kind, server.alpha, server.inhibit_on_failure);
+    let kind = server.lb_kind;
+    let alpha = server.alpha;
+    let inhibit = server.inhibit_on_failure;
     if let Some(sorry) = &mut server.sorry_server {
         sorry.lb_kind = sorry.lb_kind.filter(|own| *own != kind);
     }
@@ -144,7 +146,8 @@ pub(crate) fn instance(instance: &mut Instance) {
         for (own, (_, all)) in own.scripts_mut().into_iter().zip(all.scripts()) {
             *own = own.take().filter(|own| Some(own) != all.as_ref());
         }
-        let (changes, alert) = (all.notify_priority_changes, all.smtp_alert);
+        let changes = all.notify_priority_changes;
+        let alert = all.smtp_alert;
         own.notify_priority_changes =
             own.notify_priority_changes.filter(|own| Some(*own) != changes);
         own.smtp_alert = own.smtp_alert.filter(|own| Some(*own) != alert);

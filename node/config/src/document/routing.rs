@@ -137,7 +137,8 @@ impl<'a> Line<'a> {
 pub(crate) fn route(words: &[&str]) -> (Option<Route>, Vec<Problem>) {
     let mut line = Line { words, next: 0, problems: Vec::new() };
     let mut route = Route::default();
-    let (mut named, mut v6) = (false, false);
+    let mut named = false;
+    let mut v6 = false;
     while let Some(word) = line.take() {
         match word {
             "to" => {
@@ -213,7 +214,8 @@ pub(crate) const RULE_WORDS: &str = "valid options: from, to, iif, oif, fwmark, 
 pub(crate) fn rule(words: &[&str]) -> (Option<Rule>, Vec<Problem>) {
     let mut line = Line { words, next: 0, problems: Vec::new() };
     let mut rule = Rule::default();
-    let (mut to_table, mut v6) = (None, false);
+    let mut to_table = None;
+    let mut v6 = false;
     while let Some(word) = line.take() {
         match word {
             "from" => rule.from = line.value("a network", destination).flatten(),

@@ -112,7 +112,9 @@ fn memory_limit_offset(text: &str) -> Option<usize> {
     const ITEM: usize = 112;
     // The parser reserves a token for each byte.
     let mut bytes = text.len() * TOKEN;
-    let (mut tables, mut keys, mut begins_line) = (0, 0, true);
+    let mut tables = 0;
+    let mut keys = 0;
+    let mut begins_line = true;
     let over = tokens(text).find(|(kind, start, _)| {
         let before = text.get(..*start).unwrap_or_default();
         let is_table = *kind == TokenKind::LeftCurlyBracket

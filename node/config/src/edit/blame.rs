@@ -18,7 +18,8 @@ pub(super) struct EditValidator<'a> {
 impl EditValidator<'_> {
     /// Returns the warnings that are new in `now`. `path` leads to the changed part.
     pub(super) fn validate(&self, now: &Config, path: &[String]) -> Result<Vec<String>, Refused> {
-        let (mut errors, mut warnings) = (Vec::new(), Vec::new());
+        let mut errors = Vec::new();
+        let mut warnings = Vec::new();
         let mut report = |severity, line: String| {
             let lines = if severity == Severity::Error { &mut errors } else { &mut warnings };
             if !lines.contains(&line) {

@@ -224,7 +224,8 @@ fn change_section(
     name: &str,
     argument_index: usize,
 ) -> Result<Edited, Refused> {
-    let (key, known) = (section.key(), section.names(config));
+    let key = section.key();
+    let known = section.names(config);
     let (mut tree, done) = match (edit.verb, known.contains(&name)) {
         (Verb::Add, true) => {
             let why = format!("{name} already exists; use `leasehold {key} set` to change it");

@@ -123,7 +123,8 @@ impl Parser {
 
     fn name_server(&mut self, name: String, number: usize) -> Result<(), Usage> {
         if let Some((_, first)) = &self.server {
-            let (first, second) = (&self.words[*first], &self.words[number]);
+            let first = &self.words[*first];
+            let second = &self.words[number];
             return Err(Usage(format!(
                 "{first} and {second} both name a virtual server; give only one"
             )));
@@ -197,8 +198,8 @@ impl Parser {
                 && (whole(assignment.op) || earlier.op == assignment.op)
         };
         if let Some(first) = self.assignments.iter().find(is_same) {
-            let (first, second) =
-                (&self.words[first.argument_index], &self.words[assignment.argument_index]);
+            let first = &self.words[first.argument_index];
+            let second = &self.words[assignment.argument_index];
             let again = self.noun == Noun::Instance && first.starts_with("--vip ");
             if !again || !second.starts_with("--vip ") {
                 return Err(Usage(format!(

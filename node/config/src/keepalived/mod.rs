@@ -74,11 +74,13 @@ pub fn nftables_errors(sources: &[Source<'_>], includes: &dyn Includes) -> Vec<D
 #[must_use]
 pub fn lost_at_stop(sources: &[Source<'_>], includes: &dyn Includes) -> Vec<Diagnostic> {
     const BLOCKS: [&str; 3] = ["static_ipaddress", "static_routes", "static_rules"];
-    let (mut report, mut errors) = (Report::default(), Vec::new());
+    let mut report = Report::default();
+    let mut errors = Vec::new();
     let nodes = sources.iter().filter_map(|source| source.node).collect();
     for source in sources {
         for statement in syntax::statements(source, &nodes, includes, &mut report) {
-            let (name, lines) = (statement.name(), || statement.block.iter().flatten());
+            let name = statement.name();
+            let lines = || statement.block.iter().flatten();
             if let Some(line) = lines().find(|line| line.name() == "shutdown_script") {
                 let message = "shutdown_script would run at the switch, and nothing would undo it";
                 errors.push(Diagnostic::error(Some(report.place(line.keyword.at)), message).hint(

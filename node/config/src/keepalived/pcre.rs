@@ -125,7 +125,8 @@ impl Options {
 /// Rewrites `$` to `\n?$`: by default PCRE2's `$` also matches before a final newline.
 fn before_last_newline(pattern: &str) -> String {
     let mut out = String::new();
-    let (mut escaped, mut class) = (false, false);
+    let mut escaped = false;
+    let mut class = false;
     for c in pattern.chars() {
         match c {
             _ if escaped => escaped = false,
@@ -142,7 +143,9 @@ fn before_last_newline(pattern: &str) -> String {
 
 /// Whether the pattern has a possessive quantifier (`a++`), which `regex` treats as greedy.
 pub(super) fn is_possessive(pattern: &str) -> bool {
-    let (mut escaped, mut class, mut quantifier) = (false, false, false);
+    let mut escaped = false;
+    let mut class = false;
+    let mut quantifier = false;
     for c in pattern.chars() {
         if escaped {
             (escaped, quantifier) = (false, false);

@@ -135,7 +135,8 @@ fn service(text: &str) -> Option<Service> {
         ["fwmark", mark, "inet6"] => fwmark(mark, Family::Inet6),
         ["group", name] => Some(Service::Group((*name).to_owned())),
         [address, port] => {
-            let (address, port): (IpAddr, u16) = (address.parse().ok()?, port.parse().ok()?);
+            let address: IpAddr = address.parse().ok()?;
+            let port: u16 = port.parse().ok()?;
             Some(Service::Address(SocketAddr::new(address, port)))
         }
         _ => None,

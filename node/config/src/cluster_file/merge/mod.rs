@@ -100,7 +100,8 @@ struct Merger {
 
 impl Merger {
     fn item(&mut self, sides: [&Item; 3]) -> Item {
-        let ([base, ours, theirs], [_, our_item, their_item]) = (sides.map(content), sides);
+        let [base, ours, theirs] = sides.map(content);
+        let [_, our_item, their_item] = sides;
         if theirs == base {
             return our_item.clone();
         }
@@ -143,7 +144,8 @@ impl Merger {
             return None;
         }
         let tables = sides.iter().rev().filter_map(|side| side.as_table_like());
-        let (mut merged, mut seen) = (Table::new(), BTreeSet::new());
+        let mut merged = Table::new();
+        let mut seen = BTreeSet::new();
         for (key, _) in tables.flat_map(TableLike::iter).filter(|(key, _)| seen.insert(*key)) {
             let item = self.child(key, sides.map(|side| side.get(key).unwrap_or(&Item::None)));
             if !item.is_none() {
@@ -227,7 +229,8 @@ impl Collection {
 
     /// These names, and the further names of `other`, each before the name that follows it there.
     fn names_with<'a>(&'a self, other: &'a Self) -> Vec<&'a str> {
-        let (mut before, mut further) = (BTreeMap::new(), Vec::new());
+        let mut before = BTreeMap::new();
+        let mut further = Vec::new();
         for name in &other.names {
             match self.has(name) {
                 true => drop(before.insert(name, std::mem::take(&mut further))),

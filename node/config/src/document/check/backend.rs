@@ -25,7 +25,8 @@ pub(crate) fn located_nftables_errors(
     places: &Places,
     syntax: Syntax,
 ) -> Vec<Diagnostic> {
-    let (mut check, mut found) = (Check { syntax, ..Check::default() }, DiagnosticSet::default());
+    let mut check = Check { syntax, ..Check::default() };
+    let mut found = DiagnosticSet::default();
     check.nftables(config);
     let located = check.findings.into_iter().map(|finding| finding.locate(places));
     found.extend(located.filter(Diagnostic::is_error));

@@ -58,8 +58,8 @@ impl Check {
         for table in &aws.route_tables {
             self.at("route_tables", |check| check.aws_id(table, "rtb-"));
         }
-        let (has_vips, has_routes) =
-            (instance.vips().next().is_some(), !aws.route_tables.is_empty());
+        let has_vips = instance.vips().next().is_some();
+        let has_routes = !aws.route_tables.is_empty();
         if let Some(allocation) = &aws.elastic_ip {
             self.at("elastic_ip", |check| {
                 check.aws_id(allocation, "eipalloc-");

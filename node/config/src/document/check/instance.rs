@@ -185,7 +185,8 @@ impl Check {
         }
         self.each("virtual_ipaddress", vips, |check, vip| {
             if vip.address.is_ipv4() != vips[0].address.is_ipv4() {
-                let (own, first) = (vip.address, vips[0].address);
+                let own = vip.address;
+                let first = vips[0].address;
                 check.error(
                     format!("{own} and {first} are of different families"),
                     "an advert can list only one address family; move this address to \

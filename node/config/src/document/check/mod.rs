@@ -76,7 +76,8 @@ impl Finding {
             && let Some(server) =
                 index.parse().ok().and_then(|at: usize| config.virtual_servers.iter().nth(at))
         {
-            let (service, protocol) = (&server.service, server.protocol.name());
+            let service = &server.service;
+            let protocol = server.protocol.name();
             let mut steps = vec![format!("virtual_server {service} {protocol}")];
             steps.extend((!rest.is_empty()).then(|| rest.join(".")));
             self.message = format!("{}: {}", steps.join(", "), self.message);

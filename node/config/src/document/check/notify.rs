@@ -28,7 +28,8 @@ impl Check {
         }
         let from = alerts.notification_email_from.as_deref();
         self.if_set("notification_email_from", from, Self::mail_address);
-        let (to, by) = (!alerts.notification_email.is_empty(), alerts.smtp_server.is_some());
+        let to = !alerts.notification_email.is_empty();
+        let by = alerts.smtp_server.is_some();
         let half = match (to, by) {
             (true, false) => Some("notification_email"),
             (false, true) => Some("smtp_server"),
@@ -58,7 +59,8 @@ impl Check {
     }
 
     fn login(&mut self, alerts: &Alerts) {
-        let (user, file) = ("smtp_user", "smtp_password_file");
+        let user = "smtp_user";
+        let file = "smtp_password_file";
         match (&alerts.smtp_user, &alerts.smtp_password_file) {
             (Some(_), Some(path)) => self.at(file, |check| check.absolute(file, path)),
             (Some(_), None) => {

@@ -62,7 +62,8 @@ impl Check {
                     .range((address, protocol, 0)..=(address, protocol, last))
                     .next_back();
                 if let Some((_, (end, owner))) = below.filter(|(_, (end, _))| *end >= first) {
-                    let (port, name) = (last.min(*end), protocol.name());
+                    let port = last.min(*end);
+                    let name = protocol.name();
                     return self.error(format!("{address} port {port} ({name}) already belongs to virtual_server {owner}"), "list each port and protocol once");
                 }
                 taken.ports.insert((address, protocol, first), (last, &server.service));

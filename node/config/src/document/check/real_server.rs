@@ -190,7 +190,8 @@ impl Check {
 
     fn thresholds(&mut self, real: &RealServer) {
         if real.lthreshold > real.uthreshold {
-            let (lower, upper) = (real.lthreshold, real.uthreshold);
+            let lower = real.lthreshold;
+            let upper = real.uthreshold;
             self.error_at(
                 "lthreshold",
                 format!("lthreshold {lower} is above uthreshold {upper}"),

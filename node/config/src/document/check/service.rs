@@ -108,7 +108,8 @@ impl Check {
 
     /// Whether the numbers of services and real servers are within their limits.
     fn count(&mut self, config: &Config) -> bool {
-        let (mut services, mut destinations) = (0u128, 0u128);
+        let mut services = 0u128;
+        let mut destinations = 0u128;
         let sizes: BTreeMap<_, _> =
             config.groups.iter().map(|(name, group)| (name, addresses_of(group))).collect();
         for server in &config.virtual_servers {

@@ -145,7 +145,8 @@ impl Check {
                 .flat_map(|tracking| kind.of(tracking).keys().map(String::as_str))
                 .collect()
         };
-        let (scripts, processes) = (used(Tracked::Script), used(Tracked::Process));
+        let scripts = used(Tracked::Script);
+        let processes = used(Tracked::Process);
         for (name, script) in &config.scripts {
             self.at_path(&["script", name], |check| {
                 check.unused(&scripts, name);

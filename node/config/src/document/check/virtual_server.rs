@@ -106,7 +106,8 @@ impl Check {
     }
 
     fn quorum(&mut self, server: &VirtualServer) {
-        let (quorum, hysteresis) = (server.quorum, server.hysteresis);
+        let quorum = server.quorum;
+        let hysteresis = server.hysteresis;
         if quorum == 0 {
             self.error_at("quorum", "quorum 0 is out of range", "expected 1 or more");
         } else if hysteresis >= quorum {

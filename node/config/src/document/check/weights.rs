@@ -130,7 +130,8 @@ fn possible_priorities(config: &Config, unit: &Unit<'_>, director: &str) -> BTre
 /// Bounds the priority that `director` can have for the unit. `None` if priorities do not decide, or
 /// if a tracked file can add any number.
 fn priorities(config: &Config, unit: &Unit<'_>, director: &str) -> Option<RangeInclusive<i32>> {
-    let (mut lowest, mut highest) = (i32::MAX, i32::MAX);
+    let mut lowest = i32::MAX;
+    let mut highest = i32::MAX;
     for (_, instance) in &unit.members {
         if instance.shared
             || !weights(config, unit, instance, director, &[Tracked::File]).is_empty()

@@ -49,7 +49,8 @@ impl<V: Value> Codec<V> {
         read: impl Fn(&At<'_>) -> Option<V> + Shared,
         write: impl Fn(&V, &mut Out, Layout) -> bool + Shared,
     ) -> Self {
-        let (read, write) = (Box::new(read), Box::new(write));
+        let read = Box::new(read);
+        let write = Box::new(write);
         Self { shape, read, write, usage: Usage::default(), default: None }
     }
 

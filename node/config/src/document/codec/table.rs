@@ -122,7 +122,8 @@ impl<T: Value> Settings<T> {
         if !(self.guard)(at, &self.keys) {
             return None;
         }
-        let (mut value, mut usable) = (self.defaults.clone(), true);
+        let mut value = self.defaults.clone();
+        let mut usable = true;
         for read in &self.readers {
             usable &= read(&mut value, at);
         }
@@ -152,7 +153,8 @@ impl<T: Value> Settings<T> {
         let Field { key, help, get, get_mut } = field;
         let default = get(&self.defaults).clone();
         let Codec { shape, usage, write, .. } = &codec;
-        let (presence, layout) = (usage.presence, usage.layout);
+        let presence = usage.presence;
+        let layout = usage.layout;
         let is_fixed = presence == Presence::Optional && usage.default_means.is_none();
         self.keys.push(Key {
             name: key,
@@ -186,7 +188,8 @@ impl<T: Value> Settings<T> {
                 return;
             }
             let made = make.map(|make| make(table));
-            let (codec, value) = (made.as_ref().unwrap_or(&writer), get(table));
+            let codec = made.as_ref().unwrap_or(&writer);
+            let value = get(table);
             let default = codec.default.as_ref().unwrap_or(&default);
             if presence != Presence::Optional || value != default {
                 entries.put(key, layout, &|out, layout| (codec.write)(value, out, layout));
@@ -266,7 +269,8 @@ pub(crate) fn variants<T: Value>(
     variants: impl IntoIterator<Item = Variant<T>>,
 ) -> Codec<T> {
     let mut merged = Table { noun, keys: Vec::new(), short: short(tag) };
-    let (mut each, mut codecs) = (Vec::new(), Vec::new());
+    let mut each = Vec::new();
+    let mut codecs = Vec::new();
     for Variant { word, noun, help, mut settings } in variants {
         let Codec { shape, usage, .. } = choice([(word, ())]).required();
         let write_tag = move |out: &mut Out, _| out.string(word);

@@ -71,7 +71,8 @@ fn urls() -> Settings<CloudUrls> {
 }
 
 fn commands() -> Settings<CloudCommands> {
-    let (attach, check) = (command(String::new()), command(String::new()));
+    let attach = command(String::new());
+    let check = command(String::new());
     settings! { CloudCommands { attach, check, interval_ms: 10_000, timeout_ms: 60_000 };
         /// Attaches the addresses to this director, and exits with 0.
         attach: script().essential(),

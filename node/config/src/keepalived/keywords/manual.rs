@@ -22,7 +22,8 @@ pub fn to_markdown() -> String {
     let all: Vec<_> = keywords::all().collect();
     let count = |status| all.iter().filter(|keyword| keyword.status == status).count();
     let names: std::collections::BTreeSet<&str> = all.iter().map(|keyword| keyword.name).collect();
-    let (served, later) = (count(Status::Supported), count(Status::NotYet));
+    let served = count(Status::Supported);
+    let later = count(Status::NotYet);
     let never = count(Status::NotApplicable);
     let _ = write!(
         out,

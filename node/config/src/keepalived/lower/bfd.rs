@@ -53,7 +53,8 @@ fn checked(file: &[Statement]) -> BTreeSet<String> {
 
 impl Lower<'_> {
     pub(super) fn rewrite_bfd(&mut self, file: &mut Vec<Statement>, directors: &BTreeSet<IpAddr>) {
-        let (mut sessions, checked) = (Sessions::new(), checked(file));
+        let mut sessions = Sessions::new();
+        let checked = checked(file);
         for definition in file.extract_if(.., |statement| statement.name() == "bfd_instance") {
             let Some(name) = self.block_name(&definition) else { continue };
             if sessions.contains_key(&name.text) {
@@ -98,7 +99,9 @@ impl Lower<'_> {
         name: &Word,
         is_needless: impl Fn(IpAddr) -> bool,
     ) -> Option<Session> {
-        let (at, name, block) = (statement.keyword.at, &name.text, self.block(statement)?);
+        let at = statement.keyword.at;
+        let name = &name.text;
+        let block = self.block(statement)?;
         let last = |names: &[&str]| block.iter().rfind(|line| names.contains(&line.name()));
         let Some(neighbour) = last(&["neighbor_ip", "neighbour_ip"]) else {
             let message = format!("bfd_instance {name} has no neighbor_ip, and is ignored");
@@ -129,7 +132,8 @@ impl Lower<'_> {
              {neighbour}` below `bfd`"
         );
         self.report.warn(at, message, &hint);
-        let (vrrp, checker) = (last(&["vrrp"]).is_some(), last(&["checker"]).is_some());
+        let vrrp = last(&["vrrp"]).is_some();
+        let checker = last(&["checker"]).is_some();
         Some(Session {
             at,
             neighbour,

@@ -26,8 +26,10 @@ impl Lower<'_> {
     pub(super) fn http(&mut self, lines: &mut CheckDraft<'_>) -> Option<HttpCheck> {
         let name = lines.statement.keyword.text.clone();
         let secure = name == "SSL_GET";
-        let (mut http, mut host) = (HttpCheck::default(), None);
-        let (mut sni, mut sni_name) = (None, None);
+        let mut http = HttpCheck::default();
+        let mut host = None;
+        let mut sni = None;
+        let mut sni_name = None;
         for line in std::mem::take(&mut lines.own) {
             let word = line.name();
             match word {

@@ -61,7 +61,8 @@ impl Lower<'_> {
     }
 
     pub(super) fn dns(&mut self, lines: &mut CheckDraft<'_>) -> DnsCheck {
-        let (mut record, mut name) = (None, checks::DNS_NAME.to_owned());
+        let mut record = None;
+        let mut name = checks::DNS_NAME.to_owned();
         for line in std::mem::take(&mut lines.own) {
             match line.name() {
                 "type" => record = self.choice(line, &checks::RECORDS),
@@ -80,7 +81,8 @@ impl Lower<'_> {
     pub(super) fn udp(&mut self, lines: &mut CheckDraft<'_>) -> UdpCheck {
         let mut payload = Vec::new();
         let mut begins = None;
-        let (mut min_length, mut max_length) = (None, None);
+        let mut min_length = None;
+        let mut max_length = None;
         for line in std::mem::take(&mut lines.own) {
             match line.name() {
                 "payload" => payload = self.payload(line).unwrap_or_default(),
@@ -150,7 +152,10 @@ impl Lower<'_> {
         lines: &mut CheckDraft<'_>,
         draft: &ServerDraft,
     ) -> Option<MiscCheck> {
-        let (mut command, mut user, mut timeout_ms, mut dynamic) = (None, None, None, false);
+        let mut command = None;
+        let mut user = None;
+        let mut timeout_ms = None;
+        let mut dynamic = false;
         for line in std::mem::take(&mut lines.own) {
             match line.name() {
                 "misc_path" => {
@@ -192,7 +197,8 @@ impl Lower<'_> {
     }
 
     pub(super) fn file(&mut self, lines: &mut CheckDraft<'_>) -> Option<FileCheck> {
-        let (mut track_file, mut weight) = (None, Weight::default());
+        let mut track_file = None;
+        let mut weight = Weight::default();
         let mut options: &[Word] = &[];
         for line in std::mem::take(&mut lines.own) {
             match line.name() {

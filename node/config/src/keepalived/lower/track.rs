@@ -21,7 +21,8 @@ impl Lower<'_> {
         self.warn_unsupported(Block::Script, lines);
         let unread = Script { command: String::new(), user: None, group: None };
         let mut script = TrackScript::new(unread);
-        let (mut user, mut after_command) = (None, None);
+        let mut user = None;
+        let mut after_command = None;
         let times = timer(*INTERVAL_MS.start(), *INTERVAL_MS.end());
         let seconds = "0.001 to 86400 seconds";
         for line in self.effective_lines(Block::Script, lines) {

@@ -24,7 +24,8 @@ pub(super) fn addresses(lower: &mut Lower<'_>, block: &Statement) -> Vec<At<Vip>
 /// Keeps only the first line of a repeated address. keepalived tries to add both, and the kernel
 /// keeps the first. The same link-local address on different links is not a repeat.
 pub(super) fn drop_repeated(lower: &mut Lower<'_>, router: &mut Router) {
-    let (interface, mut seen) = (router.interface_name().to_owned(), BTreeSet::new());
+    let interface = router.interface_name().to_owned();
+    let mut seen = BTreeSet::new();
     for list in [&mut router.addresses, &mut router.excluded] {
         list.retain(|At { value: vip, at }| {
             let is_new =
@@ -78,7 +79,8 @@ fn address(lower: &mut Lower<'_>, line: &Statement) -> Option<At<Vip>> {
         return None;
     }
     let mut vip = read_address(lower, &line.keyword)?;
-    let (mut words, mut prefix) = (line.arguments.iter(), vip.prefix);
+    let mut words = line.arguments.iter();
+    let mut prefix = vip.prefix;
     while let Some(word) = words.next() {
         match word.text.as_str() {
             "dev" => vip.dev = argument(lower, word, words.next()),

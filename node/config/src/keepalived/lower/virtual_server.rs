@@ -96,7 +96,8 @@ impl Lower<'_> {
             self.persist_for_every_port(&mut draft, server.at);
         }
         self.apply_draft(&draft, &mut server, port.unwrap_or(0));
-        let (mut reals, mut seen) = (Vec::new(), BTreeSet::new());
+        let mut reals = Vec::new();
+        let mut seen = BTreeSet::new();
         for line in block.iter().filter(|line| line.name() == "real_server") {
             if let Some(mut real) = self.real_server(line, &draft, port.unwrap_or(0)) {
                 self.port(line, &mut real, &server.value, port);
@@ -253,7 +254,8 @@ fn common_port(group: &VirtualServerGroup) -> Option<u16> {
 
 fn put_reals(reals: Vec<LoweredRealServer>, server: &mut LoweredServer) {
     let value = &mut server.value;
-    let (alpha, inhibit) = (value.alpha, value.inhibit_on_failure);
+    let alpha = value.alpha;
+    let inhibit = value.inhibit_on_failure;
     // In the model, a real server can't turn off a flag of its virtual server. If a real server
     // does so in the file, clear the flag on the virtual server and set it on the other real
     // servers.

@@ -104,7 +104,8 @@ impl Merge<'_> {
             other.preempts() != top.preempts() || other.effective_delay() != top.effective_delay()
         };
         if let Some(other) = sorted.iter().find(differs) {
-            let (first, name) = (self.report.place(top.preemption_at()), &top.name);
+            let first = self.report.place(top.preemption_at());
+            let name = &top.name;
             self.report.warn(
                 other.preemption_at(),
                 format!(

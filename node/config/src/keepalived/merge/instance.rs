@@ -180,7 +180,8 @@ impl Merge<'_> {
         let (mine, theirs) = (located(first, mine), located(other, theirs));
         let zoned = |vip: &Vip| Zoned::new(vip.address, vip.dev.as_deref().unwrap_or(base));
         let by_address = |all: &[(Vip, Pos)]| first_indices(all.iter().map(|(vip, _)| zoned(vip)));
-        let (here, there) = (by_address(&mine), by_address(&theirs));
+        let here = by_address(&mine);
+        let there = by_address(&theirs);
         for (vip, at) in &theirs {
             match here.get(&zoned(vip)).map(|index| &mine[*index]) {
                 None => self.missing_vip(word, vip, *at, first),

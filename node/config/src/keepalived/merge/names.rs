@@ -10,8 +10,8 @@ use crate::keepalived::report::{Pos, Report};
 
 /// Renames blocks to the name that an earlier file has for them.
 pub(super) fn unify(files: &mut Files<'_>, report: &mut Report) {
-    let (mut instances, mut groups) =
-        (FirstNames::new("vrrp_instance"), FirstNames::new("vrrp_sync_group"));
+    let mut instances = FirstNames::new("vrrp_instance");
+    let mut groups = FirstNames::new("vrrp_sync_group");
     for (_, file) in files {
         let blocks =
             file.routers.iter_mut().map(|router| (identity(router), router.at, &mut router.name));

@@ -141,7 +141,8 @@ impl Merge<'_> {
         (first, mine): (&LoweredServer, &VirtualServer),
         (other, theirs): (&LoweredServer, &VirtualServer),
     ) {
-        let (of_first, of_other) = (ServerPositions::of(first), ServerPositions::of(other));
+        let of_first = ServerPositions::of(first);
+        let of_other = ServerPositions::of(other);
         for (name, mine, theirs) in differences(&server_settings(mine), &server_settings(theirs)) {
             self.report_difference(
                 name,
@@ -160,7 +161,8 @@ impl Merge<'_> {
         let by_address = |server: &VirtualServer| {
             first_indices(server.real_servers.iter().map(|real| real.address))
         };
-        let (here, there) = (by_address(mine), by_address(theirs));
+        let here = by_address(mine);
+        let there = by_address(theirs);
         for (index, real) in theirs.real_servers.iter().enumerate() {
             match here.get(&real.address) {
                 None => {

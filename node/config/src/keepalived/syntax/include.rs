@@ -74,7 +74,8 @@ pub(super) fn files(
         return Vec::new();
     };
     let several = patterns.len() > 1;
-    let (mut all, mut bytes) = (Vec::new(), 0);
+    let mut all = Vec::new();
+    let mut bytes = 0;
     for glob in patterns {
         let wild = glob.contains(['*', '?', '[']);
         match includes.include(&from, &glob) {

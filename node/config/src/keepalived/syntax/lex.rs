@@ -73,7 +73,8 @@ impl<'a> Lines<'a> {
     }
 
     pub(super) fn next(&mut self, report: &mut Report) -> Option<Line> {
-        let (line, at) = (self.rest.next()?.trim_end_matches('\r'), self.at);
+        let line = self.rest.next()?.trim_end_matches('\r');
+        let at = self.at;
         self.at.line = at.line.saturating_add(1);
         let located = line.chars().zip(1..).map(|(c, column)| Char { c, at: Pos { column, ..at } });
         let mut chars = uncommented(located, report);
@@ -88,7 +89,8 @@ impl<'a> Lines<'a> {
 /// a backslash or inside double quotes. Single quotes make no difference.
 fn uncommented(line: impl Iterator<Item = Char>, report: &mut Report) -> Vec<Char> {
     let mut kept: Vec<Char> = Vec::new();
-    let (mut quoted, mut escaped) = (false, false);
+    let mut quoted = false;
+    let mut escaped = false;
     for ch in line {
         match ch.c {
             '#' | '!' if escaped && !quoted => {

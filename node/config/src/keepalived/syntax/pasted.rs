@@ -23,7 +23,9 @@ pub(super) fn check_lookalikes(
     let text: String = line.iter().map(|ch| ch.c).collect();
     let is_free = text.split_whitespace().any(|word| FREE_TEXT.contains(&word));
     let is_unclosed = text.matches('"').count() % 2 == 1;
-    let (mut quote, mut begins_word, mut refused) = (None, true, false);
+    let mut quote = None;
+    let mut begins_word = true;
+    let mut refused = false;
     line.retain_mut(|ch| {
         let is_first = std::mem::replace(&mut begins_word, ch.c.is_whitespace());
         let Some(odd) = Lookalike::of(ch.c) else {

@@ -99,10 +99,8 @@ impl Writer<'_> {
     fn priority(&mut self, instance: &Instance) {
         let priority = match instance.priority_of(self.director) {
             0 => {
-                let (director, why) = (
-                    self.director,
-                    "keepalived has no spare directors, so the export uses priority 1",
-                );
+                let director = self.director;
+                let why = "keepalived has no spare directors, so the export uses priority 1";
                 self.at_named("director", director, |writer| writer.leave_out("priority", why));
                 SPARE
             }

@@ -149,7 +149,8 @@ impl Writer<'_> {
     fn sync_group(&mut self, group: &SyncGroup) {
         let members: Vec<String> = group.members.iter().map(|member| self.name(member)).collect();
         self.block("group", |writer| members.iter().for_each(|member| writer.line(member)));
-        let (tracking, notify) = (group.tracking_at(self.director), group.notify_at(self.director));
+        let tracking = group.tracking_at(self.director);
+        let notify = group.notify_at(self.director);
         let instances = group.members.iter().filter_map(|member| self.config.instances.get(member));
         let mut tracked =
             instances.map(|instance| instance.tracking_at(self.director)).chain([tracking.clone()]);

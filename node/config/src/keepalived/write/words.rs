@@ -117,7 +117,8 @@ pub(super) fn seconds_of_us(us: u32) -> String {
 }
 
 fn decimal(value: u32, unit: u32, digits: usize) -> String {
-    let (whole, rest) = (value / unit, value % unit);
+    let whole = value / unit;
+    let rest = value % unit;
     if rest == 0 {
         return whole.to_string();
     }
