@@ -239,7 +239,8 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
             }
         }
         let now = boot_now();
-        let (boot_ns, index) = (now.0, self.member.state().applied);
+        let boot_ns = now.0;
+        let index = self.member.state().applied;
         if self.member.is_started() && index > self.cleared {
             self.cleared = index;
             tracing::debug!(target: "leasehold::grants", boot_ns, index, "cleared");

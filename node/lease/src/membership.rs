@@ -41,12 +41,14 @@ pub fn give_up_vote_within(timing: &Timing) -> Duration {
 /// Changes the membership whenever this node leads. Runs until Raft stops.
 pub async fn reconcile(raft: RaftNode) {
     let mut state = raft.state();
-    let (mut leadership, mut liveness) = (raft.leadership(), raft.liveness());
+    let mut leadership = raft.leadership();
+    let mut liveness = raft.liveness();
     let mut failed: BTreeMap<Step, BootNanos> = BTreeMap::new();
     let mut waiting = BTreeMap::new();
     loop {
         let ((steps, of_spare), view) = {
-            let (now, timing) = (leadership.borrow_and_update().clone(), raft.timing());
+            let now = leadership.borrow_and_update().clone();
+            let timing = raft.timing();
             let state = state.borrow_and_update().clone();
             let is_settled =
                 state.renews_with_voters() || boot_now().since(now.since) > settle_time(&timing);
@@ -101,7 +103,8 @@ pub async fn reconcile(raft: RaftNode) {
 fn next_steps(raft: &RaftNode, state: &State, view: &MembershipView) -> (Steps, Option<VoterStep>) {
     let mut absent = raft.liveness().borrow().failed_members();
     absent.extend(view.learners.iter().filter(|node| !is_ready_to_vote(raft, state, **node)));
-    let (wanted, members) = (wanted_voters(state, &absent), state.members.keys().copied());
+    let wanted = wanted_voters(state, &absent);
+    let members = state.members.keys().copied();
     if spare_among(&view.voter_sets).is_none() && !has_spare(&wanted) {
         return (view.steps(&members.map(|node| (node, wanted.contains(&node))).collect()), None);
     }
@@ -143,7 +146,8 @@ async fn hand_over(raft: &RaftNode) {
 /// With a dynamic quorum, announces that this daemon stops, and waits until the quorum does not need
 /// its vote.
 pub(crate) async fn give_up_vote(raft: &RaftNode, incarnation: u64) {
-    let (node, mut states) = (raft.node(), raft.state());
+    let node = raft.node();
+    let mut states = raft.state();
     let is_shared = {
         let state = states.borrow();
         state.dynamic_quorum && state.members.len() > 1 && !*raft.removed().borrow()
@@ -163,8 +167,8 @@ pub(crate) async fn give_up_vote(raft: &RaftNode, incarnation: u64) {
             drop(states.wait_for(|state| state.applied >= index).await);
         }
         let is_free = || {
-            let (state, failed) =
-                (states.borrow().clone(), raft.liveness().borrow().failed_members());
+            let state = states.borrow().clone();
+            let failed = raft.liveness().borrow().failed_members();
             may_exit(&state, &raft.voter_sets(), &failed, node)
         };
         while !is_free() {

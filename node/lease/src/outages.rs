@@ -114,9 +114,10 @@ impl Outages {
             return;
         }
         // These connections end with their calls, since idle ones would exchange pings.
-        let (connections, state) =
-            (Connections::new(channels, tuned), raft.state().borrow().clone());
-        let (mut calls, mut awaited) = (JoinSet::new(), BTreeSet::<NodeId>::new());
+        let connections = Connections::new(channels, tuned);
+        let state = raft.state().borrow().clone();
+        let mut calls = JoinSet::new();
+        let mut awaited = BTreeSet::<NodeId>::new();
         for (&node, member) in state.members.iter().filter(|(node, _)| **node != self.own.0) {
             let Ok(transport) = connections.to(node, &member.address, REPLY_WITHIN) else {
                 continue;

@@ -58,7 +58,8 @@ impl LeaseService {
     /// a witness's, which can't look for its original on the link.
     fn refuse_second_daemon(&self, command: &Command) -> Result<(), Status> {
         let Command::Started { node, incarnation, .. } = command else { return Ok(()) };
-        let (state, liveness) = (self.raft.state().borrow().clone(), self.raft.liveness());
+        let state = self.raft.state().borrow().clone();
+        let liveness = self.raft.liveness();
         let is_new = state.members.get(node).is_some_and(|known| known.incarnation < *incarnation);
         let holds = || state.leases.values().any(|lease| lease.holder == Some(*node));
         let is_witness = state.members.get(node).is_some_and(|known| {
@@ -241,7 +242,8 @@ async fn release_once_elected(
     leases: Leases,
 ) {
     let incarnation = || raft.state().borrow().members.get(&dead).map(|member| member.incarnation);
-    let (reported, mut leadership) = (incarnation(), raft.leadership());
+    let reported = incarnation();
+    let mut leadership = raft.leadership();
     let elected = leadership.wait_for(|now| is_led_by_another(now, dead));
     let leads = tokio::time::timeout(LEADER_WAIT, elected)
         .await
@@ -267,7 +269,8 @@ pub fn calling_node(extensions: &Extensions) -> Result<NodeId, Status> {
 
 /// The leases that this command releases, and the cause. `None` for any other command.
 fn released(command: &Command) -> Option<(Leases, Cause)> {
-    let (mut leases, mut why) = (Vec::new(), None);
+    let mut leases = Vec::new();
+    let mut why = None;
     for change in command.changes() {
         let Command::Release { group, epoch, cause, .. } = change else { return None };
         leases.push((*group, *epoch));

@@ -68,13 +68,15 @@ pub async fn run(
     mut configured: watch::Receiver<Option<ConfiguredArbiter>>,
     report: ReportSender,
 ) -> Option<()> {
-    let (mut state, mut liveness, mut deaths) = (raft.state(), raft.liveness(), raft.deaths());
+    let mut state = raft.state();
+    let mut liveness = raft.liveness();
+    let mut deaths = raft.deaths();
     let (keeper, calls, chooser, condition) = Default::default();
     let mut task = Task { raft, report, keeper, calls, chooser, condition };
     let mut is_active = true;
     loop {
-        let (newest, arbiter) =
-            (state.borrow_and_update().clone(), configured.borrow_and_update().clone());
+        let newest = state.borrow_and_update().clone();
+        let arbiter = configured.borrow_and_update().clone();
         let was_active = is_active;
         is_active = arbiter.is_some()
             || task.condition.is_some()
@@ -120,8 +122,10 @@ impl Task {
     }
 
     fn poll(&mut self, state: &State, configured: Option<ConfiguredArbiter>) {
-        let (raft, node) = (&self.raft, self.raft.node());
-        let (voter_sets, liveness) = (raft.voter_sets(), raft.liveness().borrow().clone());
+        let raft = &self.raft;
+        let node = self.raft.node();
+        let voter_sets = raft.voter_sets();
+        let liveness = raft.liveness().borrow().clone();
         let is_ready = |peer: &NodeId| {
             *peer == node
                 || (!liveness.failed.contains_key(peer) && is_ready_to_vote(raft, state, *peer))

@@ -25,7 +25,8 @@ pub async fn hand_over_all(
     orders: &mpsc::Sender<Order>,
 ) -> Result<(), SendError<Order>> {
     report.send(Fact::Stopping);
-    let (node, mut states) = (raft.node(), raft.state());
+    let node = raft.node();
+    let mut states = raft.state();
     let state = states.borrow().clone();
     for held in state.held_by(node) {
         orders.send(Order::Surrender(held.group, Cause::Stopped)).await?;

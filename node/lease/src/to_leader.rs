@@ -107,7 +107,8 @@ impl ToLeader {
     }
 
     fn channel(&self, leader: &Leadership) -> Option<Transport> {
-        let (node, address) = (leader.leader?, leader.leader_address.as_ref()?);
+        let node = leader.leader?;
+        let address = leader.leader_address.as_ref()?;
         self.connections.forget(|peer| peer != node);
         self.connections.to(node, address, self.raft.connection_timeout()).ok()
     }
@@ -117,7 +118,8 @@ impl ToLeader {
 /// time. Without this delay, a member that has no leases would send one ping with each of its
 /// frequent calls in the default profile.
 pub(crate) fn tuned_for_reports(endpoint: Endpoint, idle: Duration) -> Endpoint {
-    let (ping_after, answer_within) = (idle * 9 / 8, idle * 5 / 8);
+    let ping_after = idle * 9 / 8;
+    let answer_within = idle * 5 / 8;
     tuned(endpoint, idle).http2_keep_alive_interval(ping_after).keep_alive_timeout(answer_within)
 }
 

@@ -125,7 +125,8 @@ impl<D: Datagrams> ToVoters<D> {
         datagrams: D,
         status: watch::Sender<Vec<PathStatus>>,
     ) -> (Self, VoterCalls, ForkChannels) {
-        let (secret, (queue, called)) = (Secret::draw(), mpsc::channel(QUEUE));
+        let secret = Secret::draw();
+        let (queue, called) = mpsc::channel(QUEUE);
         let handle = VoterCalls { secret: secret.clone(), queue };
         let connections = Arc::new(Connections::new(channels, tuned_for_reports));
         let (last_sent, voters, calls) = Default::default();
@@ -149,7 +150,8 @@ impl<D: Datagrams> ToVoters<D> {
     }
 
     pub(crate) fn renew(&mut self, renewal: &Renewal, voters: &BTreeSet<NodeId>) {
-        let (from, now) = (self.raft.node(), renewal.id.sent);
+        let from = self.raft.node();
+        let now = renewal.id.sent;
         let history = Some(self.raft.histories().own_position());
         self.last_sent = renewal.id;
         self.voters.retain(|voter, _| voters.contains(voter));
@@ -185,7 +187,8 @@ impl<D: Datagrams> ToVoters<D> {
         let history = Some(self.raft.histories().own_position());
         match to {
             ReplyTo::Datagram { path, path_id, key } => {
-                let (from, message) = (self.raft.node(), Message::Promise(promise));
+                let from = self.raft.node();
+                let message = Message::Promise(promise);
                 self.datagrams.send(path, &Datagram { from, path_id, history, message }.seal(&key));
             }
             // The caller may have given up.
@@ -225,7 +228,8 @@ impl<D: Datagrams> ToVoters<D> {
 
     /// `None` if the sender is known to have another history.
     fn check_history(&self, from: NodeId, history: Option<HistoryPosition>) -> Option<()> {
-        let (histories, state) = (self.raft.histories(), self.raft.state().borrow().clone());
+        let histories = self.raft.histories();
+        let state = self.raft.state().borrow().clone();
         histories.compare(from, history);
         if histories.is_forked(from) {
             return None;
@@ -256,7 +260,8 @@ impl<D: Datagrams> ToVoters<D> {
         match call {
             Call::Renewal(renewal, reply) => {
                 self.check_history(from, renewal.history)?;
-                let (renewal, reply_to) = (decode_renewal(renewal), ReplyTo::Call(reply));
+                let renewal = decode_renewal(renewal);
+                let reply_to = ReplyTo::Call(reply);
                 Some(Incoming::Renewal { from, renewal, reply_to })
             }
             Call::Statement(statement) => {
@@ -312,7 +317,8 @@ fn call(
     voter: NodeId,
     request: VoterRenewal,
 ) -> impl Future<Output = Option<VoterReply>> + use<> {
-    let (raft, connections) = (raft.clone(), connections.clone());
+    let raft = raft.clone();
+    let connections = connections.clone();
     async move {
         let mut client = client(&raft, &connections, voter)?;
         let reply = tokio::time::timeout(raft.timing().ttl, client.renew_with_voter(request)).await;

@@ -65,14 +65,16 @@ pub fn failover_preview(
     if !leadership.is_leader || !raft.has_leader() {
         return None;
     }
-    let (state, reports) = (raft.state().borrow().clone(), governor.reports());
+    let state = raft.state().borrow().clone();
+    let reports = governor.reports();
     if boot_now().since(leadership.since) < FIRST_REPORTS_WITHIN
         && reports.lack_running_member(&state, liveness)
     {
         return None;
     }
     let situation = PlacementInput::new(&state, &reports, |_, _| false);
-    let (directors, slots) = (situation.directors(), situation.slots());
+    let directors = situation.directors();
+    let slots = situation.slots();
     let mut preview = FailoverPreview::of(&state, &directors, &slots, raft.node());
     preview.moving |= is_vote_moving(raft, &state);
     Some(preview)
@@ -114,7 +116,8 @@ pub fn poll_quorum(
 /// The voters, as this member sees them while it has no leader. `own` are its conditions.
 #[must_use]
 pub fn voters(raft: &RaftNode, own: &[Condition]) -> Voters {
-    let (voters, silent) = (raft.latest_known_voters(), raft.unreachable_peers());
+    let voters = raft.latest_known_voters();
+    let silent = raft.unreachable_peers();
     let state = raft.state().borrow().clone();
     let Members { voters: mut peers, learners, voter_sets } = raft.members();
     peers.extend(learners);

@@ -132,7 +132,8 @@ impl<'a> Board<'a> {
 
     /// For the first `count` slots: the director that gets the group if its holder loses all its groups.
     pub(super) fn successors(&mut self, count: usize) -> Vec<Option<NodeId>> {
-        let (slots, mut all) = (self.slots, vec![None; count]);
+        let slots = self.slots;
+        let mut all = vec![None; count];
 
         for holder in BTreeSet::from_iter(slots.iter().map(|slot| slot.holder)) {
             let load = self.load.clone();
@@ -146,7 +147,8 @@ impl<'a> Board<'a> {
 
     /// The standbys that may hold the group, in the order in which they would get it after `first`.
     pub(super) fn succession(&self, slot: usize, first: Option<NodeId>) -> Vec<NodeId> {
-        let (holder, mut order) = (self.slots[slot].holder, Vec::from_iter(first));
+        let holder = self.slots[slot].holder;
+        let mut order = Vec::from_iter(first);
         while let Some(next) =
             self.best(slot, |node, _| Some(node) != holder && !order.contains(&node))
         {

@@ -71,7 +71,9 @@ pub(crate) fn review_client_records(
     format: u8,
     age_of: impl Fn(GroupId) -> Duration,
 ) -> (ClientRecords, Option<Duration>) {
-    let (mut changed, mut waits, mut board) = (ClientRecords::new(), Vec::new(), None);
+    let mut changed = ClientRecords::new();
+    let mut waits = Vec::new();
+    let mut board = None;
     for (index, slot) in slots.iter().enumerate() {
         let has_check = slot.members.iter().any(|(_, instance)| instance.client_check.is_some());
         let is_held = slot.handover.is_none() && slot.owner.is_none();
@@ -138,7 +140,8 @@ impl Board<'_> {
     }
 
     fn next_record(&self, index: usize, clients: &Clients<'_, '_>, age: Duration) -> ClientRecord {
-        let (slot, holder) = (&self.slots[index], clients.holder.node);
+        let slot = &self.slots[index];
+        let holder = clients.holder.node;
         // An earlier version has not stored where the check passed. It may be where it failed first.
         let mut record = slot.client_record.cloned().unwrap_or_else(|| ClientRecord {
             last_passed: slot.client_check_failures.first().copied(),

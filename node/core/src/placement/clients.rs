@@ -147,7 +147,8 @@ impl<'a, 'b> Clients<'a, 'b> {
             false => ". No other member confirms that, so the instance stays".to_owned(),
         };
 
-        let (names, why) = (names(&members), &first.why);
+        let names = names(&members);
+        let why = &first.why;
         let port =
             settings.client_probe().map(|(service, _)| format!(" of port {}", service.port()));
         let why = format!(

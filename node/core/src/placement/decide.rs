@@ -80,7 +80,8 @@ pub(super) fn decide(
     now: BootNanos,
 ) -> (Vec<Ruling>, BTreeMap<GroupId, Wait>) {
     let mut round = Round { board, placer, now, waits: BTreeMap::new() };
-    let (mut rulings, mut is_moving) = (Vec::new(), false);
+    let mut rulings = Vec::new();
+    let mut is_moving = false;
     for (index, slot) in round.board.slots.iter().enumerate() {
         let ruling = round.ruling(index, slot);
         if let Ruling::Move { to, .. } = ruling {
@@ -174,7 +175,8 @@ impl Round<'_> {
         own: &Rank,
         is_pinned: bool,
     ) -> Ruling {
-        let (mut hindered, mut due) = (Vec::new(), BTreeMap::new());
+        let mut hindered = Vec::new();
+        let mut due = BTreeMap::new();
         let all = self.board.candidates(index);
         for (node, rival) in all.filter(|(_, rival)| rival.fitness() > own.fitness()) {
             let hindrance = if is_pinned {

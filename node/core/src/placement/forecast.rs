@@ -48,12 +48,15 @@ impl Placer {
         start: BootNanos,
         rounds: usize,
     ) -> Forecast<'a> {
-        let (mut courses, mut now) = (vec![Course::default(); slots.len()], start);
+        let mut courses = vec![Course::default(); slots.len()];
+        let mut now = start;
         for _ in 0..rounds {
             let rulings = self.rulings(Board::new(directors, &slots, leader), now);
-            let (wake, mut moved) = (Ruling::earliest_end(&rulings), Vec::new());
+            let wake = Ruling::earliest_end(&rulings);
+            let mut moved = Vec::new();
             for (index, ruling) in rulings.into_iter().enumerate() {
-                let (slot, course) = (&mut slots[index], &mut courses[index]);
+                let slot = &mut slots[index];
+                let course = &mut courses[index];
                 match ruling {
                     Ruling::Move { to, cause } if slot.over => {
                         slot.cause = cause;
@@ -88,7 +91,8 @@ fn complete_handovers(
     slots: &mut [PlacementSlot<'_>],
     leader: NodeId,
 ) -> Vec<usize> {
-    let (mut board, mut released) = (Board::new(directors, slots, leader), Vec::new());
+    let mut board = Board::new(directors, slots, leader);
+    let mut released = Vec::new();
     for (index, slot) in slots.iter().enumerate() {
         if !slot.over && slot.handover.is_some() {
             let next = board.successor(index, slot.holder).filter(|_| slot.owner.is_none());

@@ -36,7 +36,8 @@ fn found_beside(director: &Director<'_>, name: &str, instance: &Instance) -> Opt
 /// counts. Directors beside keepalived see it exit, so they need not wait for the others, which allow
 /// for the election of a backup.
 fn has_let_go(directors: &[Director<'_>], name: &str, instance: &Instance) -> bool {
-    let (mut beside, mut apart) = (Vec::new(), Vec::new());
+    let mut beside = Vec::new();
+    let mut apart = Vec::new();
     for director in directors.iter().filter(|director| is_on_links(director, instance)) {
         let Some(report) = director.report else { continue };
         match report.foreigners.get(name) {

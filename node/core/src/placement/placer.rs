@@ -85,7 +85,8 @@ impl Placer {
         let mut tenure = BTreeMap::new();
         for (index, slot) in board.slots.iter().enumerate() {
             for (node, rank) in board.candidates(index) {
-                let (key, fitness) = ((slot.group, node), rank.fitness());
+                let key = (slot.group, node);
+                let fitness = rank.fitness();
                 let before = self.tenure.get(&key).filter(|tenure| fitness <= tenure.fitness);
                 let since = before.map_or(now, |tenure| tenure.since);
                 tenure.insert(key, Tenure { fitness, since });

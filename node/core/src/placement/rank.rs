@@ -81,7 +81,8 @@ impl Rank {
     pub(super) fn count(&mut self, condition: &Condition, health: Health) {
         self.health = self.health.max(health);
         self.is_impaired |= (Health::Impaired..Health::Ineligible).contains(&health);
-        let (mut cause, mut serves) = (Cause::Unserviceable, false);
+        let mut cause = Cause::Unserviceable;
+        let mut serves = false;
         match condition.code {
             Code::MemberUnreachable => self.is_silent = true,
             Code::Drained => (cause, serves) = (Cause::Drained, true),

@@ -78,7 +78,8 @@ impl Board<'_> {
         let first = (0..=slot).rev().take_while(is_alike).last().unwrap_or(slot);
         let share = |slot: usize| {
             let state = &self.slots[slot];
-            let (node, serves) = (state.owner?, !state.over && state.handover.is_none());
+            let node = state.owner?;
+            let serves = !state.over && state.handover.is_none();
             let lag = Director::find(self.directors, node)?.lag;
             let follows = matches!(lag, Lag::None | Lag::Probation);
             Some(Share { slot, node, rank: self.rank(slot, node)?, serves, follows })

@@ -91,7 +91,8 @@ pub fn plan(goal: &Goal, choices: &Choices, hosts: &[Host]) -> Result<Plan, Refu
         // Only a host that is to join needs the secret.
         members.iter_mut().for_each(|member| member.steps.retain(|s| *s != Step::WriteSecret));
     }
-    let (is_configured, has_arbiter) = (running.is_some(), file.section.arbiter.is_some());
+    let is_configured = running.is_some();
+    let has_arbiter = file.section.arbiter.is_some();
     Ok(Plan { members, secret_source, config, is_configured, has_arbiter })
 }
 
@@ -101,7 +102,8 @@ fn member(
     file: &File,
     is_founded: bool,
 ) -> Result<PlannedMember, Refusal> {
-    let (facts, destination) = (&host.facts, &host.destination);
+    let facts = &host.facts;
+    let destination = &host.destination;
     let (instance, text) = match listed.role {
         Role::Director => (None, file.text.clone()),
         Role::Witness => (Some(witness_instance(host, file)), file.for_witness()),

@@ -87,7 +87,9 @@ impl<H: Host> AlertTask<H> {
     pub async fn poll(&mut self, state: &State, channels: &BTreeMap<String, Channel>) {
         let is_sender = self.is_sender(state);
         self.watch_faults(state, is_sender).await;
-        let (log, now, unix_ms) = (self.log(), boot_now(), unix_ms());
+        let log = self.log();
+        let now = boot_now();
+        let unix_ms = unix_ms();
         let is_director = self.host.role() == Role::Director;
         for (name, channel) in
             channels.iter().filter(|(_, own)| is_director || !own.needs_director())
@@ -104,7 +106,9 @@ impl<H: Host> AlertTask<H> {
             if !alert.undelivered.contains(name) {
                 message.resolved.clear();
             }
-            let (host, name, channel) = (self.host.clone(), name.clone(), channel.clone());
+            let host = self.host.clone();
+            let name = name.clone();
+            let channel = channel.clone();
             self.attempts.spawn(async move {
                 let result = send::from_any_member(&host, (&name, &channel), &mut message).await;
                 EndedAttempt { channel: name, alert, progress: message.progress, result }
@@ -125,7 +129,8 @@ impl<H: Host> AlertTask<H> {
             self.first_unsent.send_modify(|first| *first = (alert.number + 1).max(*first));
             self.record(Alert::clone(&alert));
         }
-        let (log, mut updated) = (self.log(), Alert::clone(&alert));
+        let log = self.log();
+        let mut updated = Alert::clone(&alert);
         let schedule = self.schedules.entry(channel.clone()).or_default();
         let is_done = schedule.handle_attempt((alert, progress), result, &log, boot_now());
         // A dropped alert must not return as the latest.
@@ -156,7 +161,8 @@ impl<H: Host> AlertTask<H> {
             && state.common_format() >= UNFINISHED_WORK
             && self.proposals.is_empty()
         {
-            let (raft, change) = (self.raft.clone(), WorkChange::Since(since.clone()));
+            let raft = self.raft.clone();
+            let change = WorkChange::Since(since.clone());
             // The next poll repeats a proposal that has failed.
             self.proposals
                 .spawn(async move { drop(raft.propose_local(Command::Work(change)).await) });

@@ -20,7 +20,8 @@ pub(super) async fn run(
         tokio::time::sleep(INTERVAL / 10).await;
     }
     // Only now, since a later loss of the quorum is no slow start of the network.
-    let (state, first_unsent) = (raft.state().borrow().clone(), *first_unsent.borrow());
+    let state = raft.state().borrow().clone();
+    let first_unsent = *first_unsent.borrow();
     unrecorded.send_if_modified(|own| {
         own.remove(|alert| alert.number >= first_unsent && is_obsolete(alert, &state))
     });

@@ -21,7 +21,8 @@ pub(super) async fn from_any_member(
     // The reply may have been lost on the way to the member that tried last.
     let first = message.progress.unanswered.checked_rem(all.len()).unwrap_or(0);
     all.rotate_left(first);
-    let (mut attempt, mut is_rest_refused) = (Attempt::Refused, false);
+    let mut attempt = Attempt::Refused;
+    let mut is_rest_refused = false;
     for Candidate { node, member, on_failure } in all {
         let result = host.send_from((node, member), channel, message).await;
         message.progress.reached.extend(result.reached_recipients);

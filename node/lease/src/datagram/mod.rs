@@ -89,7 +89,8 @@ impl Datagram {
                 (PROMISE, encode_promise(*promise, self.history).encode_to_vec())
             }
         };
-        let (from, path_id) = (self.from.0.to_be_bytes(), self.path_id.to_be_bytes());
+        let from = self.from.0.to_be_bytes();
+        let path_id = self.path_id.to_be_bytes();
         let mut bytes = [&[VERSION, kind][..], &from, &path_id, &message].concat();
         bytes.extend(&key.sign(&bytes)[..TAG_BYTES]);
         bytes
@@ -106,7 +107,8 @@ impl Datagram {
         let (&[VERSION, kind], rest) = signed.split_first_chunk()? else { return None };
         let (from, rest) = rest.split_first_chunk()?;
         let (path_id, message) = rest.split_first_chunk()?;
-        let (from, path_id) = (NodeId(u64::from_be_bytes(*from)), u32::from_be_bytes(*path_id));
+        let from = NodeId(u64::from_be_bytes(*from));
+        let path_id = u32::from_be_bytes(*path_id);
         let key = match kind {
             RENEWAL => Key::new(&secret.key_of(from)),
             PROMISE => key_from(from)?,

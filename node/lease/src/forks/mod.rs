@@ -63,8 +63,10 @@ pub struct ForkChannels {
 }
 
 pub(crate) fn channels() -> (LeaseEnd, ForkChannels) {
-    let (received, to_send) = (mpsc::channel(QUEUE), mpsc::channel(QUEUE));
-    let (contacts, closed) = (watch::channel(Contacts::default()), watch::channel(Arc::default()));
+    let received = mpsc::channel(QUEUE);
+    let to_send = mpsc::channel(QUEUE);
+    let contacts = watch::channel(Contacts::default());
+    let closed = watch::channel(Arc::default());
     (
         LeaseEnd {
             received: received.0,
@@ -107,7 +109,8 @@ pub async fn run(inputs: Inputs) {
 
 /// Logs, once in a member's life, that it has applied its own start.
 async fn record_caught_up(raft: RaftNode, incarnation: u64, key: Option<String>) -> Option<()> {
-    let (node, mut states) = (raft.node(), raft.state());
+    let node = raft.node();
+    let mut states = raft.state();
     let is_ready =
         |state: &Arc<State>| state.has_start(node, incarnation) && state.common_format() >= LINEAGE;
     loop {
@@ -124,7 +127,8 @@ async fn record_caught_up(raft: RaftNode, incarnation: u64, key: Option<String>)
 
 /// Logs the first [`Command::Forks`], once every member can read it.
 async fn begin_checkpoints(raft: RaftNode) -> Option<()> {
-    let (node, mut states) = (raft.node(), raft.state());
+    let node = raft.node();
+    let mut states = raft.state();
     let is_ready =
         |state: &Arc<State>| state.lineage.is_some() && state.common_format() >= VERDICTS;
     loop {
@@ -152,7 +156,8 @@ struct Task {
 impl Task {
     async fn run(mut self) -> Option<()> {
         let raft = self.inputs.raft.clone();
-        let (mut liveness, mut forked) = (raft.liveness(), raft.histories().forked());
+        let mut liveness = raft.liveness();
+        let mut forked = raft.histories().forked();
         loop {
             let has_quorum = self.refresh();
             let is_searching = self.search(&forked.borrow_and_update().clone());
@@ -188,7 +193,8 @@ impl Task {
         let state = raft.state().borrow().clone();
         let has_quorum = raft.liveness().borrow().has_quorum;
         let contacts = channels.contacts.borrow().clone();
-        let (forked, ttl) = (raft.histories().forked().borrow().clone(), raft.timing().ttl);
+        let forked = raft.histories().forked().borrow().clone();
+        let ttl = raft.timing().ttl;
         let view = OwnView { node: raft.node(), state, has_quorum, contacts, forked, ttl };
         self.resolver.handle_view(view, boot_now());
         has_quorum
@@ -210,7 +216,8 @@ impl Task {
     }
 
     fn handle(&mut self, (route, signed): Routed) {
-        let (state, keys) = (self.inputs.raft.state().borrow().clone(), &*self.inputs.keys);
+        let state = self.inputs.raft.state().borrow().clone();
+        let keys = &*self.inputs.keys;
         let Some(statement) = self.verifier.open(&signed, &state, keys) else { return };
         let has_wrong_key = signed::has_wrong_key(&statement.side, &state, keys);
         self.refresh();

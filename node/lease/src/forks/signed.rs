@@ -225,7 +225,8 @@ fn decode_contest(wire: ForkContest) -> Contest {
         is_lost,
         is_disowned,
     };
-    let (total, from) = (count(wire.claims_total), count(wire.claims_from));
+    let total = count(wire.claims_total);
+    let from = count(wire.claims_from);
     Contest {
         claims: ClaimPage { digest: wire.claims_digest, total, from, items: wire.claims },
         received: Receipt { digest: wire.received_digest, count: count(wire.received_count) },

@@ -90,7 +90,8 @@ impl Governor {
         mut queue: mpsc::Receiver<Event>,
         mut liveness: watch::Receiver<Liveness>,
     ) -> Option<()> {
-        let (mut leadership, mut state) = (self.raft.leadership(), self.raft.state());
+        let mut leadership = self.raft.leadership();
+        let mut state = self.raft.state();
         leadership.mark_changed();
         let mut keeps_leading = false;
         loop {
@@ -212,7 +213,8 @@ impl Governor {
     }
 
     fn execute(&mut self, command: LeaderCommand) {
-        let (raft, timing) = (self.raft.clone(), self.raft.timing());
+        let raft = self.raft.clone();
+        let timing = self.raft.timing();
         match command {
             LeaderCommand::Confirm { round } => {
                 self.tasks

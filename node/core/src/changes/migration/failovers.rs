@@ -45,7 +45,8 @@ pub(super) fn add_failovers(
     inspections: &Inspections,
 ) {
     let mut forecasts = Forecasts { after, inspections, known: BTreeMap::new() };
-    let (mut stopping, mut unlisted) = (stopping_scripts(after, inspections), 0);
+    let mut stopping = stopping_scripts(after, inspections);
+    let mut unlisted = 0;
     for (index, unit) in after.config.units().iter().enumerate() {
         let Some(&master) = plan.masters.get(unit.name) else { continue };
         let stopping = stopping.remove(unit.name).unwrap_or_default();
@@ -53,7 +54,9 @@ pub(super) fn add_failovers(
             unlisted += 1;
             continue;
         }
-        let (host, group, mut leaves) = (after.name_of(master), unit.name, BTreeMap::new());
+        let host = after.name_of(master);
+        let group = unit.name;
+        let mut leaves = BTreeMap::new();
         for check in checks(&after.config, unit, &host) {
             let holder = forecasts.holder(unit, master, &check);
             let outcome = match holder {
@@ -172,7 +175,8 @@ fn only_stops_keepalived(state: &State, inspections: &Inspections, script: &str)
 }
 
 fn checks(config: &Config, unit: &Unit<'_>, host: &str) -> BTreeSet<Check> {
-    let (group, mut all) = (unit.sync_group.map(|group| group.tracking_at(host)), BTreeSet::new());
+    let group = unit.sync_group.map(|group| group.tracking_at(host));
+    let mut all = BTreeSet::new();
     for (_, instance) in &unit.members {
         let Tracking { interfaces, scripts, endpoints, processes, files } =
             combined(config, &instance.tracking_at(host), group.as_ref());
@@ -220,9 +224,12 @@ impl Forecasts<'_> {
         let reports = self.inspections.iter().map(|(node, own)| {
             (*node, self.report(*node, own, (*node == master).then_some(check)))
         });
-        let (reports, no_reports) = (BTreeMap::from_iter(reports), Reports::default());
+        let reports = BTreeMap::from_iter(reports);
+        let no_reports = Reports::default();
         let input = PlacementInput::new(self.after, &no_reports, |_, _| false);
-        let (mut directors, slots, held) = (input.directors(), input.slots(), &BTreeMap::new());
+        let mut directors = input.directors();
+        let slots = input.slots();
+        let held = &BTreeMap::new();
         directors.iter_mut().for_each(|director| director.report = reports.get(&director.node));
         let all =
             holders(&ClusterView { directors: &directors, slots: &slots, leader: master, held });
@@ -231,7 +238,8 @@ impl Forecasts<'_> {
 
     /// The report that `node` would send. A script without a result is taken to pass.
     fn report(&self, node: NodeId, own: &Inspection, failed: Option<&Check>) -> MemberReport {
-        let (mut report, config) = (own.report.clone(), &self.after.config);
+        let mut report = own.report.clone();
+        let config = &self.after.config;
         let Some(mut facts) = own.tracked.clone() else { return report };
         for name in config.scripts.keys() {
             if !facts.scripts.contains_key(name) || facts.rising_scripts.contains(name) {

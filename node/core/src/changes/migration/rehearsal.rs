@@ -153,12 +153,13 @@ fn master(state: &State, unit: &Unit<'_>, all: &Inspections) -> Result<Option<No
 fn add_placement(report: &mut Report, after: &State, inspections: &Inspections) {
     let no_reports = Reports::default();
     let input = PlacementInput::new(after, &no_reports, |_, _| false);
-    let (mut directors, slots) = (input.directors(), input.slots());
+    let mut directors = input.directors();
+    let slots = input.slots();
     for director in &mut directors {
         director.report = inspections.get(&director.node).map(|own| &own.report);
     }
-    let (leader, held) =
-        (inspections.keys().next().copied().unwrap_or(NodeId(0)), &BTreeMap::new());
+    let leader = inspections.keys().next().copied().unwrap_or(NodeId(0));
+    let held = &BTreeMap::new();
     let holders = holders(&ClusterView { directors: &directors, slots: &slots, leader, held });
     // Without its scripts, placement would be a guess.
     let is_known = report.has_all_results();
@@ -189,7 +190,8 @@ fn add_placement(report: &mut Report, after: &State, inspections: &Inspections) 
 /// A fault of the master is a problem, since keepalived evidently does not find it.
 fn add_conditions(report: &mut Report, directors: &[Director<'_>], slots: &[PlacementSlot<'_>]) {
     let comparison = Comparison::of(directors, slots);
-    let (mut problems, mut failures) = (Collector::default(), Collector::default());
+    let mut problems = Collector::default();
+    let mut failures = Collector::default();
     for slot in slots {
         let all = directors.iter().zip(comparison.candidacies(slot));
         for (director, candidacy) in all.filter(|(director, _)| director.report.is_some()) {
@@ -218,7 +220,8 @@ fn add_conditions(report: &mut Report, directors: &[Director<'_>], slots: &[Plac
 }
 
 fn add_hosts(report: &mut Report, state: &State, inspections: &Inspections) {
-    let (mut problems, mut failures) = (Collector::default(), Collector::default());
+    let mut problems = Collector::default();
+    let mut failures = Collector::default();
     for (node, own) in inspections {
         let name = Some(state.members[node].name.as_str());
         for why in own.failed_services.values() {

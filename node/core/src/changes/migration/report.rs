@@ -99,7 +99,8 @@ impl Report {
             }
             MigrationPhase::Done => (Phase::Done, Vec::new()),
         };
-        let (failure, scripts) = (migration.failure.clone(), unallowed_scripts(state));
+        let failure = migration.failure.clone();
+        let scripts = unallowed_scripts(state);
         let warnings = migration.warnings.clone();
         Self { phase, waiting_for, unseen, failure, warnings, scripts, ..Self::default() }
     }

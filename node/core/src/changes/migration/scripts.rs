@@ -110,7 +110,8 @@ pub(super) fn add_notify_scripts(report: &mut Report, state: &State, inspections
     for (node, own) in inspections {
         let name = state.name_of(*node);
         for (setting, line) in notify_scripts(&state.config, &name) {
-            let (effects, script) = (own.effects_of(&line), format!("{setting} `{line}`"));
+            let effects = own.effects_of(&line);
+            let script = format!("{setting} `{line}`");
             if effects.mounts && own.has_own_mounts {
                 report.objections.push(ObjectionKind::Sandbox.because(
                     format!(

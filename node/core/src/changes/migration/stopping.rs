@@ -115,7 +115,8 @@ fn add_unit(report: &mut Report, host: &str, unit: &KeepalivedUnit) {
 }
 
 fn add_stop_scripts(report: &mut Report, state: &State, host: &str) {
-    let (original, units) = (imported(state), state.config.units_at(host));
+    let original = imported(state);
+    let units = state.config.units_at(host);
     if has_stop_script(original, host) {
         report
             .stop_effects

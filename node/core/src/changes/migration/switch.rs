@@ -97,13 +97,16 @@ fn in_switch(
 ) -> Step {
     let give_up = |why| Step::Propose(MigrationChange::GiveUp { switch: switch.index, why });
     let reach = |stage| MigrationChange::Progress { switch: switch.index, node, stage };
-    let (plan, due, is_master) = (&switch.plan, switch.due(), switch.is_master(node));
+    let plan = &switch.plan;
+    let due = switch.due();
+    let is_master = switch.is_master(node);
     let limit = time_limit(switch);
     // keepalived removes its VIPs and services a second before it exits, or else not at all.
     let has_exited = plan.running.contains(&node) && !keepalived.runs;
     let is_idle = if is_master { !keepalived.has_services } else { !keepalived.runs };
     if elapsed >= limit {
-        let (late, seconds) = (names(state, &due).join(", "), limit.as_secs());
+        let late = names(state, &due).join(", ");
+        let seconds = limit.as_secs();
         give_up(format!("keepalived on {late} was not stopped within {seconds} s"))
     } else if !is_master && !plan.by_hand && !keepalived.vips.is_empty() {
         give_up(format!("keepalived failed over to {} meanwhile", state.name_of(node)))

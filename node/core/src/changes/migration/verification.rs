@@ -114,7 +114,8 @@ fn end_for_silent_director(state: &State) -> Option<MigrationChange> {
 }
 
 fn failure(state: &State, node: NodeId, seen: &Observation) -> Option<String> {
-    let (name, count) = (state.name_of(node), seen.closed_ports.len());
+    let name = state.name_of(node);
+    let count = seen.closed_ports.len();
     let mut conditions = seen.conditions.iter();
     if count == 0 {
         // With such a fault, the director is about to release what only the switch let it keep.
@@ -200,7 +201,8 @@ pub(super) fn plan_verifications(
         let restarts_service = plan.masters.values().any(|master| master == node)
             && (has_stop_script(imported(state), &name) || own.unit.ends_more())
             && runs_master_script(&state.config, &name);
-        let (ports, masks) = (own.open_ports.clone(), !is_spare(&state.config, &name));
+        let ports = own.open_ports.clone();
+        let masks = !is_spare(&state.config, &name);
         (*node, Verification { ports, masks, restarts_service })
     });
     all.collect()

@@ -100,7 +100,8 @@ fn change(kind: &str, name: &str, was: Option<&Table>, is: Option<&Table>) -> Ch
         (Some(_), None) => What::Removed,
         (Some(_), Some(_)) => What::Changed,
     };
-    let (mut settings, none) = (Vec::new(), Table::new());
+    let mut settings = Vec::new();
+    let none = Table::new();
     collect(&mut settings, "", was.unwrap_or(&none), is.unwrap_or(&none));
     Change { kind: kind.to_owned(), name: name.to_owned(), what, settings, real_servers: vec![] }
 }

@@ -12,7 +12,8 @@ use crate::placement::interfaces;
 pub fn missing_interfaces(config: &Config, directors: &[(&str, &BTreeSet<String>)]) -> Vec<String> {
     let is_nowhere =
         |name: &str| !directors.is_empty() && directors.iter().all(|(_, up)| !up.contains(name));
-    let (mut fatal, mut others) = (BTreeMap::new(), BTreeMap::new());
+    let mut fatal = BTreeMap::new();
+    let mut others = BTreeMap::new();
     let mut named = |interface: &str, by: &str| {
         if is_nowhere(interface) {
             let effect = || format!("no running director could use {by}");

@@ -27,7 +27,8 @@ impl RoutingChange {
 
 /// The routes and rules of each group alone, and of all together.
 fn holdings(config: &Config, director: &str) -> Vec<Routing> {
-    let (mut each, mut together) = (Vec::new(), Routing::default());
+    let mut each = Vec::new();
+    let mut together = Routing::default();
     for unit in config.units() {
         if unit.members.iter().all(|(_, instance)| !instance.excludes(director)) {
             let mut own = Routing::default();
@@ -101,7 +102,8 @@ impl MemberRoutes<'_> {
         to: IpAddr,
     ) -> Option<Detour> {
         let none = Routing::default();
-        let (own, new) = (self.look_up(&none, from, to)?, self.look_up(after, from, to)?);
+        let own = self.look_up(&none, from, to)?;
+        let new = self.look_up(after, from, to)?;
         let mut known = before.iter().filter_map(|old| self.look_up(old, from, to)).chain([own]);
         if known.any(|old| is_same_way(old, new, to)) {
             return None;

@@ -125,7 +125,8 @@ pub(super) fn predicted_moves(
         else {
             continue;
         };
-        let (name, why) = (instance.clone(), "it is removed".to_owned());
+        let name = instance.clone();
+        let why = "it is removed".to_owned();
         all.push(Move { subject: Subject::Instance, name, from: Some(from), to: None, why });
     }
     all.sort_by(|left, other| left.name.cmp(&other.name));
@@ -254,12 +255,14 @@ fn vips(
     cluster: &ClusterView<'_>,
     new_holder: impl Fn(&str) -> Option<NodeId>,
 ) -> Vec<Move> {
-    let (was, is) = (instances_by_vip(before), instances_by_vip(after));
+    let was = instances_by_vip(before);
+    let is = instances_by_vip(after);
     let mut all = Vec::new();
     for (address, new) in is {
         let Some(old) = was.get(&address).filter(|old| **old != new) else { continue };
         let (from, to) = (cluster.held.get(*old).copied(), new_holder(new));
-        let (was_shared, is_shared) = (before.instances[*old].shared, after.instances[new].shared);
+        let was_shared = before.instances[*old].shared;
+        let is_shared = after.instances[new].shared;
         let holder = match from {
             _ if was_shared && is_shared => continue,
             _ if was_shared => SHARED_HOLDERS.to_owned(),

@@ -20,7 +20,8 @@ pub fn outage_by_override(
         ((server.key(), real.address), verdict.into())
     };
     let findings: Findings = server.real_servers.iter().map(finding).collect();
-    let (pool, mut health) = (config.excerpt([&server.key()]), Health::default());
+    let pool = config.excerpt([&server.key()]);
+    let mut health = Health::default();
     health.handle_config(&pool, &findings, overrides, BootNanos(0));
     let was_up = health.has_quorum(server);
 

@@ -166,7 +166,8 @@ impl Transition<'_> {
         let then = |node: &NodeId| failed_check(&all.get(node)?.report, new);
         let broken = from.iter().filter(|node| now(node).is_none()).find_map(then)?;
         to.difference(from).find_map(|node| {
-            let (name, dead) = (Director::name_of(directors, *node), then(node).and(now(node))?);
+            let name = Director::name_of(directors, *node);
+            let dead = then(node).and(now(node))?;
             Some(format!("{broken}, so it would move to {name}, where {dead}"))
         })
     }

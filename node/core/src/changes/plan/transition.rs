@@ -87,7 +87,8 @@ impl<'a> Transition<'a> {
         holders: &Holders,
         cut_off: impl Fn(IpAddr, &BTreeSet<NodeId>) -> Option<String>,
     ) -> Vec<(String, Fate)> {
-        let (index, mut all) = (self.after.vip_index(), Vec::new());
+        let index = self.after.vip_index();
+        let mut all = Vec::new();
         for (name, from) in served {
             let fate = |instance: Option<&str>, vip: Option<IpAddr>| {
                 let to = match instance.and_then(|instance| holders.get(instance)) {
@@ -99,7 +100,8 @@ impl<'a> Transition<'a> {
                 let down = vip.and_then(|vip| cut_off(vip, to)).map(Fate::Down);
                 down.or_else(|| (from != to).then(moved))
             };
-            let (old, kept) = (addresses(self.before, name), addresses(self.after, name));
+            let old = addresses(self.before, name);
+            let kept = addresses(self.after, name);
             if old.is_empty() {
                 all.extend(fate(Some(name), None).map(|fate| (format!("instance {name}"), fate)));
             }

@@ -177,13 +177,15 @@ impl ClientProbes {
     }
 
     fn load_targets(&mut self, node: NodeId) {
-        let (state, mut before) = (self.state.clone(), std::mem::take(&mut self.targets));
+        let state = self.state.clone();
+        let mut before = std::mem::take(&mut self.targets);
         for rotation in [&mut self.checks, &mut self.samples, &mut self.others] {
             rotation.vips.clear();
         }
         let Some(own) = state.members.get(&node) else { return };
         self.is_witness = own.role == Role::Witness;
-        let (mut sampled, mut all_networks) = (BTreeSet::new(), BTreeSet::new());
+        let mut sampled = BTreeSet::new();
+        let mut all_networks = BTreeSet::new();
         for (_, _, instance, lease) in state.instances() {
             let holder = lease.holder.filter(|holder| self.holders.contains(holder));
             let check = instance

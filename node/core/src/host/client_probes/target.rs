@@ -42,7 +42,8 @@ impl Target {
         network: Network,
         check: Option<Arc<(SocketAddr, Check)>>,
     ) -> Self {
-        let (interface, results) = (interface.map(str::to_owned), Results::default());
+        let interface = interface.map(str::to_owned);
+        let results = Results::default();
         Self { interface, network, check, has_answered: false, last_tried: 0, epoch: None, results }
     }
 

@@ -141,7 +141,8 @@ impl LastNotified {
     }
 
     fn transition(&self, key: &(Kind, String), state: State, cause: &str) -> Transition {
-        let ((kind, name), cause) = (key.clone(), cause.to_owned());
+        let (kind, name) = key.clone();
+        let cause = cause.to_owned();
         Transition { kind, name, state, priority: self.priority, epoch: self.epoch, cause }
     }
 }

@@ -135,7 +135,8 @@ impl ConflictDetector {
         if before.instances == config.instances {
             return;
         }
-        let (mut unserved, mut cleared) = (BTreeMap::new(), BTreeSet::new());
+        let mut unserved = BTreeMap::new();
+        let mut cleared = BTreeSet::new();
         for (name, instance) in &config.instances {
             let virtual_mac = Macvlan::of(instance, director).map(|macvlan| macvlan.mac);
             for vip in instance.vips() {

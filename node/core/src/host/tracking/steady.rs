@@ -55,7 +55,8 @@ impl WatchedResults {
         facts: &Facts,
         now: BootNanos,
     ) -> BTreeMap<String, ItemResult> {
-        let (mut before, mut results) = (std::mem::take(&mut self.0), BTreeMap::new());
+        let mut before = std::mem::take(&mut self.0);
+        let mut results = BTreeMap::new();
         let mut add = |kind, name: &str, passes: bool, shows_death: bool, notice_ms: u32| {
             let key = TrackedItem { kind, name }.key();
             let mut steadiness = before.remove(&key).unwrap_or_default();

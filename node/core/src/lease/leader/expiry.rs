@@ -94,7 +94,8 @@ impl Leader {
     /// Stopped renewals show that within a ttl. Otherwise a member may miss two rare reports, so a
     /// leader that is cut off notices its own isolation first.
     pub(super) fn expire_reports(&mut self, now: BootNanos) -> bool {
-        let (ttl, idle) = (self.timing.ttl, self.state.idle_interval());
+        let ttl = self.timing.ttl;
+        let idle = self.state.idle_interval();
         let Liveness { failed, silent, .. } = &self.failures.liveness;
         self.reports.expire(|node, received_at| match failed.get(&node) {
             Some(renewed) if silent.contains(&node) => now.since(received_at.max(*renewed)) > ttl,

@@ -38,7 +38,8 @@ impl<'a> PlacementInput<'a> {
     }
 
     pub fn directors(&self) -> Vec<Director<'a>> {
-        let (members, is_armed) = (self.state.members.iter(), self.state.is_armed());
+        let members = self.state.members.iter();
+        let is_armed = self.state.is_armed();
         // Until the spare has left, the quorum needs both directors or the arbiter.
         let with_spare = self.state.voters.iter().find(|set| has_spare(set));
         members

@@ -119,8 +119,8 @@ impl Progress {
             trail.behind = None;
             if std::mem::take(&mut trail.missed) {
                 let (last, ended) = trail.probation;
-                let (shortest, longest) =
-                    (self.ttl * PROBATION_TTLS.0, self.ttl * PROBATION_TTLS.1);
+                let shortest = self.ttl * PROBATION_TTLS.0;
+                let longest = self.ttl * PROBATION_TTLS.1;
                 let doubled = if now.since(ended) < longest { last * 2 } else { Duration::ZERO };
                 let length = doubled.clamp(shortest, longest);
                 trail.probation = (length, now.after(length));

@@ -40,10 +40,12 @@ impl Leader {
         let state = &self.state.clone();
         self.retire(state, now);
         let input = PlacementInput::new(state, &self.reports, |group, _| self.is_over(group, now));
-        let (directors, mut slots) = (input.directors(), input.slots());
+        let directors = input.directors();
+        let mut slots = input.slots();
         let relief = self.relieve_silent_holders(&directors, &mut slots, now);
         let placement = self.placer.place(&directors, &slots, self.node, now);
-        let (format, age_of) = (state.common_format(), |group| self.record_ages.age_of(group, now));
+        let format = state.common_format();
+        let age_of = |group| self.record_ages.age_of(group, now);
         let (records, wait) = match format >= CLIENT_RECORDS {
             true => placement::review_client_records(&directors, &slots, self.node, format, age_of),
             false => Default::default(),
@@ -143,7 +145,8 @@ impl Leader {
             let mut units = Vec::from_iter(units);
             units.sort_by_key(|(unit, ..)| (unit.sync_group.is_none(), unit.name));
             let input = PlacementInput::new(&state, &self.reports, |_, _| false);
-            let (directors, slots) = (input.directors(), input.slots_of(units.into_iter()));
+            let directors = input.directors();
+            let slots = input.slots_of(units.into_iter());
             placement::successors(&directors, &slots, self.node, input.load(), from)
         };
         let change = |lease: &(GroupId, Epoch)| {
@@ -177,7 +180,8 @@ impl Leader {
         // its epoch is current, and the holder may not know that it has lost the address.
         let mut over = BTreeSet::new();
         for item in state.retiring.iter().filter(|item| !done.contains(item)) {
-            let (group, epoch) = (item.group, item.epoch);
+            let group = item.group;
+            let epoch = item.epoch;
             if self.retiring_over_at(item).is_some_and(|over| over <= now)
                 && !self.in_flight.affects(group)
             {

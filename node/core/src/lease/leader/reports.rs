@@ -51,7 +51,8 @@ impl Reports {
         // A returning member often renews before it responds to heartbeats. Start such a member at
         // `Lag::Unreached`, because a later change to that state would log a warning.
         let at_first = if contact.answers { Lag::None } else { Lag::Unreached };
-        let (programmed, lag) = (programmed.max(earlier), known.map_or(at_first, |last| last.lag));
+        let programmed = programmed.max(earlier);
+        let lag = known.map_or(at_first, |last| last.lag);
         let since = known.map_or(now, |last| last.since);
         self.0.insert(
             node,

@@ -67,7 +67,8 @@ impl Handovers {
         closed: &mut Leases,
         state: &Arc<State>,
     ) -> Option<Handover> {
-        let (next, mut is_new) = (self.serial + 1, false);
+        let next = self.serial + 1;
+        let mut is_new = false;
         closed.retain(|lease| {
             let Some(waiting) = self.waiting.get_mut(lease) else { return true };
             is_new |= *waiting.requested_in.get_or_insert(next) == next;

@@ -39,7 +39,8 @@ impl LeftGroups {
         if state.has_start(own.node, own.incarnation) {
             self.granted.extend(state.held_by(own.node).iter().map(|held| held.group));
         }
-        let (mut view, mut names) = (State::clone(&state), Vec::new());
+        let mut view = State::clone(&state);
+        let mut names = Vec::new();
         for (name, group, instance, _) in state.instances() {
             if report.yields_to_keepalived(instance) && !self.granted.contains(&group) {
                 view.leases.insert(group, Lease::default());

@@ -225,7 +225,8 @@ impl Member {
     /// Takes the leases and addresses of `state`.
     fn act_on(&mut self, state: Arc<State>, now: BootNanos) {
         let state = self.left.view(state, &self.settings, self.delivery.report());
-        let (was_started, state) = (self.is_started(), state.view_for(self.settings.node));
+        let was_started = self.is_started();
+        let state = state.view_for(self.settings.node);
         let changes_addresses = self.planner.handle_state(state.clone());
         self.causes.retain(|(group, epoch), _| state.is_held(*group, *epoch, self.settings.node));
         self.state = state;
@@ -448,7 +449,8 @@ impl Member {
     fn bind(&mut self, now: BootNanos) {
         self.needs_link_check = true;
         let open = self.planner.plans(&self.settings, &self.open).clone();
-        let (owned, awaited) = (self.owned.clone(), self.lingering.awaited());
+        let owned = self.owned.clone();
+        let awaited = self.lingering.awaited();
         let same_addresses = open == self.desired.open
             && owned == self.desired.owned
             && awaited <= self.desired.serial;
@@ -456,7 +458,8 @@ impl Member {
         let earliest = self.desired_at.after(UPDATE_INTERVAL);
         self.postponed = (same_addresses && !same_servers && now < earliest).then_some(earliest);
         if !(same_addresses && same_servers) && self.postponed.is_none() {
-            let (serial, state) = (self.desired.serial + 1, self.state.clone());
+            let serial = self.desired.serial + 1;
+            let state = self.state.clone();
             self.desired = Desired { serial, open, owned, state, awaited };
             self.desired_at = now;
             self.kernel(KernelCommand::Bind(self.desired.clone()));

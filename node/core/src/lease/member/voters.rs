@@ -115,7 +115,8 @@ impl Member {
     /// call.
     pub(super) fn extend_leases(&mut self, now: BootNanos) -> bool {
         let Some(renewals) = self.protocol.renewals() else { return false };
-        let (deadline, newest) = (renewals.deadline(), renewals.state());
+        let deadline = renewals.deadline();
+        let newest = renewals.state();
         if self.extended.replace((deadline, self.reflected)) == Some((deadline, self.reflected)) {
             return false;
         }

@@ -243,7 +243,8 @@ impl Renewals {
             false => self.detector.failed(&self.state.voters, now),
         };
         let silent = failed.keys().copied().filter(|node| self.detector.is_silent(*node, now));
-        let (silent, cleared) = (silent.collect(), self.renewer.cleared());
+        let silent = silent.collect();
+        let cleared = self.renewer.cleared();
         let has_bad_renewal = self.detector.has_bad_renewal(now);
         let outdated = self.outdated.iter().filter(|(node, (_, since))| {
             now.since(*since) >= self.timing.ttl && !self.detector.is_silent(**node, now)

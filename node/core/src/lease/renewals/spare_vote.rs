@@ -21,7 +21,8 @@ impl Renewals {
     /// after a whole ttl, so a cut leaves the VIPs where they are.
     pub(super) fn misses_peer_from(&self) -> Option<BootNanos> {
         spare_among(&self.state.voters)?;
-        let (peer, ttl) = (self.voters().pop_first()?, self.timing.ttl);
+        let peer = self.voters().pop_first()?;
+        let ttl = self.timing.ttl;
         let heard = self.detector.last_good(peer).max(self.renewing_since);
         let answered = self.renewer.renewed_at(&self.state).unwrap_or_default();
         let holds = self.latest_grants.contains_key(&self.node);

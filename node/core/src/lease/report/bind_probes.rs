@@ -125,7 +125,8 @@ impl BindProbes {
         for (name, failure) in &mut self.failures {
             let asked = config.instances.get(name);
             if failure.instance.as_ref() != asked {
-                let (why, proved) = (std::mem::take(&mut failure.why), failure.passed);
+                let why = std::mem::take(&mut failure.why);
+                let proved = failure.passed;
                 *failure = Failure { why, passed: proved, ..Failure::new(asked, now) };
             }
         }
@@ -179,7 +180,8 @@ impl BindProbes {
 
 impl Failure {
     fn new(instance: Option<&Instance>, due: BootNanos) -> Self {
-        let (why, instance) = (String::new(), instance.cloned());
+        let why = String::new();
+        let instance = instance.cloned();
         Self { why, instance, failed: 0, false_passes: 0, passed: false, due }
     }
 

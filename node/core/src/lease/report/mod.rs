@@ -348,7 +348,8 @@ impl ReportWriter {
         codes: &[Code],
         new: impl IntoIterator<Item = (Option<&'a str>, Condition)>,
     ) -> Update {
-        let ((unix_ms, revision), before) = (self.now, &self.report.conditions);
+        let (unix_ms, revision) = self.now;
+        let before = &self.report.conditions;
         let mut after = before.clone();
         after.remove(codes);
         for (instance, condition) in new {

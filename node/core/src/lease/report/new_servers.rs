@@ -28,7 +28,8 @@ impl NewServers {
         health: &Health,
         listeners: impl FnOnce() -> Vec<(Protocol, SocketAddr)>,
     ) {
-        let (before, listeners) = (std::mem::take(self), LazyCell::new(listeners));
+        let before = std::mem::take(self);
+        let listeners = LazyCell::new(listeners);
         for key in &state.unfinished.new_servers {
             let Some(server) = state.config.virtual_servers.get(key) else { continue };
             let has_passed = health.has_quorum(server)

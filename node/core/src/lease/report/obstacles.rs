@@ -49,7 +49,8 @@ pub fn obstacles(config: &Config, machine: &Machine<'_>) -> BTreeMap<String, Pro
                 && instance.shared
                 && vip.address.is_ipv4()
             {
-                let (vip, conf) = (vip.address, "net.ipv4.conf");
+                let vip = vip.address;
+                let conf = "net.ipv4.conf";
                 why = Some(Problem::new(
                     format!(
                         "{vip} is a shared VIP, but this director would reply to ARP for it on {link}"

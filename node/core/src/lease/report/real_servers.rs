@@ -97,7 +97,8 @@ impl RealServerSummary {
         new: &BTreeSet<ServerKey>,
         now: BootNanos,
     ) -> BTreeMap<String, Condition> {
-        let (mut all, index) = (BTreeMap::<String, Condition>::new(), OnceCell::new());
+        let mut all = BTreeMap::<String, Condition>::new();
+        let index = OnceCell::new();
         let keys = self.confirmed_at.keys().chain(self.recovered_at.keys());
         let importance = |found: &Condition| {
             (found.code == Code::TooFewRealServers && !found.is_expected, found.severity)
@@ -163,7 +164,9 @@ fn summary(
     why: impl Fn(&RealName) -> Option<String>,
     is_expected_down: impl Fn(&RealName, &RealServer) -> bool,
 ) -> Down {
-    let (mut failed, mut expected, mut count) = (Vec::new(), Vec::new(), 0_u32);
+    let mut failed = Vec::new();
+    let mut expected = Vec::new();
+    let mut count = 0_u32;
     for server in &config.virtual_servers {
         for real in server.real_servers.iter().filter(|real| !health.is_up(server, real)) {
             count = count.saturating_add(1);

@@ -58,7 +58,8 @@ impl Situation<'_, '_> {
         });
         let ended = self.told.keys().filter(|key| !keys.contains_key(*key));
         let ended = Vec::from_iter(ended.filter_map(|key| key.strip_prefix(OUTAGE_OF)));
-        let (events, causes) = (self.recent_moves(), conditions_of(self.faults.iter().copied()));
+        let events = self.recent_moves();
+        let causes = conditions_of(self.faults.iter().copied());
         let summary = match (causes.first(), self.hidden.values().next()) {
             (Some(first), _) => first.cause(),
             (None, Some(member)) => format!("{member} is absent, and had a fault before"),
@@ -163,8 +164,8 @@ impl Situation<'_, '_> {
         let others = moved.chain(troubled).chain(state.config.instances.keys());
         let mut concerned = ended.iter().copied().chain(others.map(String::as_str));
         let effect = self.outage().or_else(|| concerned.find_map(|name| self.service_of(name)));
-        let (effect, site) =
-            (effect.unwrap_or_else(|| "there is no VIP".to_owned()), site_name(state));
+        let effect = effect.unwrap_or_else(|| "there is no VIP".to_owned());
+        let site = site_name(state);
         match state.config.global.cluster_name {
             Some(_) => format!("{site}: {effect}"),
             None if effect.contains(&format!("({site})")) => effect,

@@ -47,11 +47,12 @@ impl Message {
     pub fn new(alert: &Alert, log: &AlertLog, site: &str, utc: impl Fn(u64) -> String) -> Self {
         let Alert { cluster, node, unix_ms, is_own_view, subject, summary, .. } = alert.clone();
         let mut around = log.alerts().split(|other| other.is_same(alert));
-        let (earlier, later) =
-            (around.next().unwrap_or_default(), around.next().unwrap_or_default());
+        let earlier = around.next().unwrap_or_default();
+        let later = around.next().unwrap_or_default();
         let incident = earlier.iter().rev().take_while(|other| other.verdict != HealthVerdict::Ok);
         let mut paragraphs = Vec::from_iter(later.last().map(|latest| {
-            let (at, verdict) = (utc(latest.unix_ms), latest.verdict.keyword());
+            let at = utc(latest.unix_ms);
+            let verdict = latest.verdict.keyword();
             format!("This message is late. At {at} the verdict was {verdict}.")
         }));
         if is_own_view {
@@ -59,7 +60,8 @@ impl Message {
         }
         paragraphs.extend(alert.lines.iter().cloned());
         paragraphs.extend(incident.clone().take(3).map(|other| {
-            let (at, verdict) = (utc(other.unix_ms), other.verdict.keyword());
+            let at = utc(other.unix_ms);
+            let verdict = other.verdict.keyword();
             format!("Before, at {at}: {verdict}: {}", other.summary)
         }));
         let text = shortened(&paragraphs.join("\n\n"), TEXT_BYTES);

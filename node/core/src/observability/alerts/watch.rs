@@ -57,7 +57,8 @@ impl FaultWatch {
             self.work = None;
             return None;
         };
-        let ((told_verdict, told), step) = (seen.told(), elapsed.min(Self::LONGEST_INTERVAL));
+        let (told_verdict, told) = seen.told();
+        let step = elapsed.min(Self::LONGEST_INTERVAL);
         let (faults, excused) = self.split_excused(seen, &told, step);
         let hidden = seen.hidden();
         let mut present =

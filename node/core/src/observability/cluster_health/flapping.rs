@@ -74,7 +74,8 @@ pub fn flapping(state: &State, ttl: Duration, unix_ms: u64) -> Vec<(&str, Condit
 
 /// For each expired lease whose holder was soon back: the move's epoch, and the holder's absence.
 fn stalls<'a>(events: impl Iterator<Item = &'a Event>, ttl_ms: u64) -> BTreeMap<Epoch, u64> {
-    let (mut absent, mut stalls) = (BTreeMap::<_, Vec<_>>::new(), BTreeMap::new());
+    let mut absent = BTreeMap::<_, Vec<_>>::new();
+    let mut stalls = BTreeMap::new();
     for event in events {
         if let Some(Move { cause: Cause::Expired, from: Some(from), epoch, .. }) = event.as_move() {
             // A silent holder may still have answered, and a cloud's delay is no part of a stall.
@@ -103,7 +104,8 @@ fn by_stalls(history: &[DatedMove<'_>], stalls: &BTreeMap<Epoch, u64>) -> Option
         let back = next.filter(|next| is_delayable(next) && next.to == lost.from);
         avoidable.add(back.into_iter().chain([*lost]), *ms);
     }
-    let ((count, seconds), longest) = (avoidable.advice()?, avoidable.longest_ms);
+    let (count, seconds) = avoidable.advice()?;
+    let longest = avoidable.longest_ms;
     Some(Problem::new(
         format!("it moved {count} times because its holder was silent for up to {longest} ms"),
         format!("a ttl of {seconds} s would have avoided that: set `timing = \"{seconds}s\"`"),
@@ -126,7 +128,8 @@ fn by_early_returns(history: &[DatedMove<'_>], instance: &Instance) -> Option<Pr
             avoidable.add([*arrival, *departure], healthy_ms);
         }
     }
-    let ((count, seconds), longest) = (avoidable.advice()?, span(avoidable.longest_ms));
+    let (count, seconds) = avoidable.advice()?;
+    let longest = span(avoidable.longest_ms);
     let why = format!(
         "it moved {count} times to and from a director that stayed healthy for about {longest} at most"
     );

@@ -66,19 +66,22 @@ impl MemberView<'_> {
             found.add_since(Some(self.name), [], condition, since);
         }
         if let Some(silence) = presence.state.silence_at(unix_ms) {
-            let (until, author) = (utc(silence.until_unix_ms), &silence.author);
+            let until = utc(silence.until_unix_ms);
+            let author = &silence.author;
             let why = format!("alerts are silenced until {until} by {author}: {}", silence.message);
             found.add(None, [], Condition::new(Code::AlertsSilenced, why));
         }
         if let Some(pause) = &presence.state.pause {
-            let (until, author, message) =
-                (utc(pause.until_unix_ms), &pause.author, &pause.message);
+            let until = utc(pause.until_unix_ms);
+            let author = &pause.author;
+            let message = &pause.message;
             let colon = if message.is_empty() { "" } else { ": " };
             let why = format!("moves are paused until {until} by {author}{colon}{message}");
             found.add(None, [], Condition::new(Code::Paused, why));
         }
         if let Some(unconfirmed) = &presence.state.unconfirmed {
-            let (revision, until) = (presence.state.revision, utc(unconfirmed.until_unix_ms));
+            let revision = presence.state.revision;
+            let until = utc(unconfirmed.until_unix_ms);
             let why =
                 format!("revision {revision} is not confirmed, and is rolled back at {until}");
             found.add(None, [], Condition::new(Code::UnconfirmedChange, why));
@@ -101,7 +104,8 @@ impl MemberView<'_> {
 
     fn own_conditions(&self) -> Vec<ListedCondition> {
         let presence = self.presence;
-        let (state, no_reports) = (&presence.state, Reports::default());
+        let state = &presence.state;
+        let no_reports = Reports::default();
         // Otherwise the leases that the log gives to this member may have moved.
         let renews =
             presence.liveness.has_quorum && state.has_start(presence.node, self.incarnation);
@@ -164,7 +168,8 @@ fn no_quorum(lost: &NoQuorum, presence: &Presence, utc: fn(u64) -> String) -> Co
         ),
         (false, false) => (Severity::Down, "No VIP is served"),
     };
-    let (since, voters) = (utc(lost.since_unix_ms), &lost.voters);
+    let since = utc(lost.since_unix_ms);
+    let voters = &lost.voters;
     let why = format!("no quorum since {since}: {voters}. {effect}");
     Condition::new(Code::NoQuorum, why).with_remedy(voters.remedy()).with_severity(severity)
 }

@@ -65,7 +65,8 @@ impl ListedCondition {
 
     /// Where and what.
     pub(crate) fn cause(&self) -> String {
-        let (instances, members) = (first_and_count(&self.instances), self.members.iter());
+        let instances = first_and_count(&self.instances);
+        let members = self.members.iter();
         let members = members.cloned().reduce(|all, next| format!("{all}, {next}"));
         let scope = match (instances, members) {
             (Some(instances), Some(members)) => format!("{instances} on {members}: "),
@@ -273,7 +274,8 @@ fn headline(
     let unheld = unheld.flat_map(|condition| &condition.instances);
     let left = unheld.filter(|name| !unserved.contains(name)).count();
     let served = instances.saturating_sub(unserved.len() + left);
-    let (word, margin) = (verdict.keyword(), margin.filter(|_| verdict != HealthVerdict::Down));
+    let word = verdict.keyword();
+    let margin = margin.filter(|_| verdict != HealthVerdict::Down);
     let migration = conditions.iter().find(|condition| condition.code == Code::Migration);
     if migration.is_some_and(|condition| {
         !condition.reason.starts_with(crate::changes::migration::SWITCH_FAILED)

@@ -29,7 +29,8 @@ pub(crate) fn list_own_report(
         lag: Lag::None,
     };
     let comparison = Comparison::of(std::slice::from_ref(holder), served);
-    let (mut found, mut down) = (Collector::default(), BTreeSet::new());
+    let mut found = Collector::default();
+    let mut down = BTreeSet::new();
     for slot in served {
         let instances = || slot.members.iter().map(|(instance, _)| *instance);
         let candidacy = &comparison.candidacy(holder, slot);

@@ -23,7 +23,8 @@ pub(crate) fn survey<'a>(
     directors: &[Director<'a>],
     slots: impl Iterator<Item = (&'a PlacementSlot<'a>, &'a [Candidacy], Vec<NodeId>)>,
 ) -> LeaderFindings {
-    let (mut found, mut holders) = (Collector::default(), BTreeSet::new());
+    let mut found = Collector::default();
+    let mut holders = BTreeSet::new();
     let mut margin = DirectorMargin::default();
     // For each shared instance: the directors that serve it.
     let mut shares: BTreeMap<&str, Vec<_>> = BTreeMap::new();
@@ -92,7 +93,8 @@ fn add_members<'a>(
     holders: &BTreeSet<(NodeId, &str)>,
     found: &mut Collector<'a>,
 ) {
-    let (config, vips) = (&state.config, OnceCell::new());
+    let config = &state.config;
+    let vips = OnceCell::new();
     for director in directors {
         let holds = |server: &VirtualServer| {
             let instances = vips.get_or_init(|| config.vip_index()).of_server(server);
@@ -288,7 +290,8 @@ fn unranked(
     candidacy: &Candidacy,
     slot: &PlacementSlot<'_>,
 ) -> Vec<Condition> {
-    let (holds, mut conditions) = (slot.holder == Some(director.node), Vec::new());
+    let holds = slot.holder == Some(director.node);
+    let mut conditions = Vec::new();
     let Some(report) = director.report else { return conditions };
     let is_up = |lack: &ConnectivityFault| report.interfaces_up.contains(&lack.interface);
     let is_unlisted = |lack: &&ConnectivityFault| {

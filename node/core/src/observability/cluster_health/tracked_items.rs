@@ -188,7 +188,8 @@ impl GroupItems<'_> {
     }
 
     fn readings<'b>(&self, director: &Director<'b>) -> Vec<Reading<'b>> {
-        let (config, name) = (&self.state.config, director.name);
+        let config = &self.state.config;
+        let name = director.name;
         let of_group = config.sync_groups.get(self.slot.name).map(|group| group.tracking_at(name));
         let of_instances = self.slot.members.iter().map(|(_, instance)| instance.tracking_at(name));
         let mut readings = Vec::new();

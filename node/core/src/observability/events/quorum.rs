@@ -156,7 +156,8 @@ impl QuorumWatch {
             return None;
         }
         let since_unix_ms = unix_ms.saturating_sub(ms(now.since(self.last_leader_at)));
-        let (node, reached) = (self.node.clone(), voters.reached());
+        let node = self.node.clone();
+        let reached = voters.reached();
         let what = EventKind::QuorumLost { node, reached, voters: voters.voters };
         self.lost = Some(NoQuorum { since_unix_ms, voters });
         Some(Event::new(since_unix_ms, what))
@@ -236,7 +237,8 @@ impl fmt::Display for Voters {
         if let Some((peer, spare)) = self.lost_peer() {
             return write!(f, "{peer} does not answer, and {}", spare.reason());
         }
-        let (reached, voters) = (self.reached(), self.voters);
+        let reached = self.reached();
+        let voters = self.voters;
         match &self.silent[..] {
             [] => write!(f, "{reached} of {voters} voters reachable, but no leader is elected"),
             silent => {

@@ -211,7 +211,8 @@ impl EventRecorder {
         let due: Vec<_> = term.pending_moves.extract_if(.., |_, open| is_due(open)).collect();
         // Computing eligibility takes a pass over all groups, so do it only for causes that need
         // it.
-        let (mut directors, mut slots) = (Vec::new(), Vec::new());
+        let mut directors = Vec::new();
+        let mut slots = Vec::new();
         if due.iter().any(|(_, open)| needs_reason(open.moved.cause)) {
             let input = PlacementInput::new(&self.state, reports, |_, _| false);
             (directors, slots) = (input.directors(), input.slots());

@@ -140,7 +140,8 @@ impl OutageWatch {
             self.read_journal(now);
         }
         self.groups.retain(|group, _| !timestamps::is_removed(state, *group));
-        let (attached, mut ended) = (attached_groups(state, local), EndedOutages::default());
+        let attached = attached_groups(state, local);
+        let mut ended = EndedOutages::default();
         let votes = before.voters.iter().any(|voters| voters.contains(&self.own.0));
         for (&group, lease) in state.leases.iter() {
             let is_attached = attached.get(&group).copied();
@@ -267,7 +268,8 @@ impl OutageWatch {
     }
 
     fn follow_log(&mut self, group: GroupId, lease: &Lease, times: &Timestamps, now: BootNanos) {
-        let (epoch, holder) = (lease.epoch, self.holder_of(lease));
+        let epoch = lease.epoch;
+        let holder = self.holder_of(lease);
         let history = self.groups.entry(group).or_insert(History::unknown(now));
         if history.tenure.is_some_and(|tenure| tenure.epoch < epoch) {
             history.end_tenure(group, self.own, times, now);
@@ -287,7 +289,8 @@ impl OutageWatch {
         times: &Timestamps,
         now: BootNanos,
     ) -> Option<EndedOutage> {
-        let (epoch, history) = (lease.epoch, self.groups.get_mut(&group)?);
+        let epoch = lease.epoch;
+        let history = self.groups.get_mut(&group)?;
         let closed = times.closed.get(&group);
         let is_open = local.open.get(&group).is_some_and(|open| {
             open.epoch == epoch
@@ -310,7 +313,8 @@ impl OutageWatch {
         let end = times.ready.get(&group).copied().unwrap_or(now);
         history.tenure = Some(Tenure { epoch, holder: self.own, since: end });
         let limit = if is_attached.is_some() { Precision::About } else { Precision::Exact };
-        let (start, earlier) = (history.last, Duration::ZERO);
+        let start = history.last;
+        let earlier = Duration::ZERO;
         let mut ended = EndedOutage { start, end, epoch, limit, earlier };
         if history.last.epoch == epoch {
             return Some(ended);

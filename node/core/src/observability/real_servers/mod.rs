@@ -103,7 +103,8 @@ pub fn disagreements(
         if server.ha_suspend || !here {
             return None;
         }
-        let (mut down_for, mut up_for) = (Vec::new(), Vec::new());
+        let mut down_for = Vec::new();
+        let mut up_for = Vec::new();
         let all = reports.iter().zip(&never_served);
         for (report, _) in all.filter(|(_, never)| !never.contains(&server.key())) {
             match health_of(report.down.as_ref(), name) {
@@ -118,7 +119,8 @@ pub fn disagreements(
                 RealServerHealth::Unknown => {}
             }
         }
-        let (virtual_server, real_server) = (name.virtual_server(), name.address.to_string());
+        let virtual_server = name.virtual_server();
+        let real_server = name.address.to_string();
         let found = Disagreement {
             virtual_server,
             real_server,

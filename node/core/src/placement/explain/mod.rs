@@ -145,7 +145,8 @@ impl Writer<'_> {
         let shares = self.board.shares(self.index);
         let parts = Vec::from_iter(shares.iter().filter_map(|own| self.part(own.slot, own.node)));
         let next = shares.iter().filter_map(|share| {
-            let (name, course) = (self.name(share.node), &self.forecast.courses[share.slot]);
+            let name = self.name(share.node);
+            let course = &self.forecast.courses[share.slot];
             let Some(first) = course.moves.first() else {
                 return (course.last == Some(Ruling::Stay(Stay::NoSuccessor)))
                     .then(|| format!("it stays with {name} until another director serves it"));
@@ -241,7 +242,8 @@ impl Writer<'_> {
                     true => "it tries again within an hour",
                     false => "its priority alone moves nothing",
                 };
-                let (instance, name) = (self.slot.members[0].0, self.name(rival));
+                let instance = self.slot.members[0].0;
+                let name = self.name(rival);
                 &format!(
                     "failed as the holder, so {until}; after the repair, run `leasehold move \
                      {instance} --to {name}`"

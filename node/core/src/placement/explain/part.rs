@@ -67,7 +67,8 @@ fn bar(condition @ Condition { code, subject, .. }: &Condition) -> Bar {
 fn serialize_candidacy<S: Serializer>(candidacy: &Candidacy, out: S) -> Result<S::Ok, S::Error> {
     let &Candidacy { ref conditions, configured, ref foreign, .. } = candidacy;
     let Rank { priority: effective, delta, .. } = candidacy.rank;
-    let (bars, foreign) = (candidacy.bars().map(bar).collect(), foreign.as_deref());
+    let bars = candidacy.bars().map(bar).collect();
+    let foreign = foreign.as_deref();
     let impaired = candidacy.impairment().map(Condition::text);
     let remark = candidacy.remark();
     Fields { conditions, bars, configured, delta, effective, foreign, impaired, remark }

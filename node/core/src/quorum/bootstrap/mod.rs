@@ -59,7 +59,8 @@ impl Bootstrap {
     /// Handles one round of inquiries, with a reply from every host of `members` except `own`.
     pub fn handle_round(&mut self, members: &[ListedMember], own: &str, round: Vec<Reply>) -> Step {
         let previous = self.all_empty.take();
-        let (mut clusters, mut directors) = (BTreeSet::new(), Vec::new());
+        let mut clusters = BTreeSet::new();
+        let mut directors = Vec::new();
         for (host, reply) in round.iter().filter(|(host, _)| host.role == Role::Director) {
             if let Ok(HostState::Member(identity)) = reply {
                 clusters.insert(&identity.cluster);

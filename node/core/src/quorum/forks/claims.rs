@@ -86,7 +86,8 @@ impl ClaimList {
 }
 
 fn decode(item: &u64) -> Listed {
-    let (is_late, is_closed) = (item & IS_LATE != 0, item & IS_CLOSED != 0);
+    let is_late = item & IS_LATE != 0;
+    let is_closed = item & IS_CLOSED != 0;
     Listed { claim: Claim(item >> FLAG_BITS), is_late, is_closed }
 }
 

@@ -141,7 +141,8 @@ impl ForkResolver {
         };
         let reason = format!("{FORKED}, and the other side is {names}{outcome}{loss}");
         let overrule = rivals.iter().find_map(|rival| {
-            let (id, name) = (rival.fork_lost_to(&self.view.state)?, &rival.side().name);
+let id = rival.fork_lost_to(&self.view.state)?;
+let name = &rival.side().name;
             Some(format!(
                 "if this side cannot serve, run `leasehold overrule {id}` on a director of {name}'s side; otherwise "
             ))

@@ -154,7 +154,8 @@ impl Rival {
         // A side that has lost twice is overruled in two steps. The first must last until the second.
         if has_lost && !(ours.has_lost_elsewhere && ours.overrules > 0) {
             let kind = if is_separate { VerdictKind::AddedLater } else { VerdictKind::Lost };
-            let (overrules, is_disowned) = (theirs.overrules, ours.is_disowned);
+            let overrules = theirs.overrules;
+            let is_disowned = ours.is_disowned;
             self.record(Verdict { kind, overrules, is_disowned, ..Verdict::default() }, forks);
         } else {
             forks
@@ -206,7 +207,8 @@ impl Rival {
     }
 
     fn is_meant_by(&self, verdict: &Verdict) -> bool {
-        let (Statement { side, contest, .. }, winner) = (&self.statement, &verdict.winner);
+        let Statement { side, contest, .. } = &self.statement;
+        let winner = &verdict.winner;
         match verdict.id() {
             Some(id) => contest.as_ref().is_some_and(|all| all.answers.get(&id) == Some(&true)),
             None => {
@@ -225,7 +227,8 @@ impl Rival {
             |old: &Verdict| self.is_meant_by(old) || (position.is_none() && old.position.is_none());
         let place = forks.verdicts.iter().position(is_replaced);
         let replaced: Vec<_> = forks.verdicts.extract_if(.., |old| is_replaced(old)).collect();
-        let (cluster, director) = (side.cluster.clone(), side.name.clone());
+        let cluster = side.cluster.clone();
+        let director = side.name.clone();
         let heard = Winner { cluster, director, machines: side.machines };
         let winners = replaced.iter().map(|old| &old.winner);
         let winner = winners

@@ -93,7 +93,8 @@ impl ForkResolver {
     }
 
     pub fn handle_view(&mut self, view: OwnView, now: BootNanos) {
-        let (before, rivals) = (std::mem::replace(&mut self.view, view), self.rivals.len());
+        let before = std::mem::replace(&mut self.view, view);
+        let rivals = self.rivals.len();
         let (old, new) = (&before.state, &self.view.state);
         let has_new_config = !Arc::ptr_eq(&old.config, &new.config);
         if has_new_config {
@@ -177,8 +178,8 @@ impl ForkResolver {
     #[must_use]
     pub fn search(&self, now: BootNanos) -> Option<Search> {
         let OwnView { node, state, .. } = &self.view;
-        let (members, former_members) =
-            (self.view.missing_members(now), self.view.former_members());
+        let members = self.view.missing_members(now);
+        let former_members = self.view.former_members();
         let is_routine = members.is_empty() && former_members.is_empty() && self.rivals.is_empty();
         let first = state.members.iter().find(|(_, member)| member.role == Role::Director);
         let is_due = !is_routine
@@ -218,7 +219,8 @@ impl ForkResolver {
         is_disowned: bool,
         now: BootNanos,
     ) -> bool {
-        let (side, is_director) = (self.side(now), self.is_director());
+        let side = self.side(now);
+        let is_director = self.is_director();
         let new = || Rival { first_heard_at: now, ..Rival::default() };
         let rival = self.rivals.entry(key.clone()).or_insert_with(new);
         (rival.statement, rival.heard_at, rival.is_disowned) =
@@ -286,7 +288,8 @@ impl ForkResolver {
 
     fn side(&self, now: BootNanos) -> Side {
         let OwnView { node, state, has_quorum, .. } = &self.view;
-        let (machines, loss) = (self.view.machines(now), self.forks.loss());
+        let machines = self.view.machines(now);
+        let loss = self.forks.loss();
         let is_outnumbered = loss.is_some_and(|loss| loss.winner.machines >= machines);
         Side {
             cluster: state.cluster.clone(),

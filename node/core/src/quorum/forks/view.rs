@@ -24,7 +24,8 @@ pub struct OwnView {
 impl OwnView {
     /// Whether the survivor was removed from this cluster, or has been active in it since its log ended.
     pub(super) fn refutes(&self, succession: &Succession, now: BootNanos) -> bool {
-        let (state, Succession { survivor, last_index, .. }) = (&self.state, succession);
+        let state = &self.state;
+        let Succession { survivor, last_index, .. } = succession;
         state.has_removed(*survivor)
             || self.runs(*survivor, now)
             || state.position(*survivor).incarnation > succession.incarnation

@@ -151,7 +151,8 @@ impl SpareKeeper {
     /// Call this after each event, at [`poll_timeout`](Self::poll_timeout), and several times in a ttl
     /// unless the cluster is idle.
     pub fn poll(&mut self, view: &View<'_>, now: BootNanos) -> Vec<Action> {
-        let (spare, watched) = (view.spare(), view.watched_record());
+        let spare = view.spare();
+        let watched = view.watched_record();
         if (self.current.spare, self.current.watched) != (spare, watched) {
             let is_reading = self.current.is_reading && self.current.watched == watched;
             self.current = Current { spare, watched, is_reading, ..Current::default() };
@@ -236,7 +237,8 @@ impl SpareKeeper {
     fn propose(&mut self, view: &View<'_>, now: BootNanos) -> Option<Action> {
         let current = &mut self.current;
         let offered = view.state.offered_spare().filter(|spare| Some(spare.id) == current.spare)?;
-        let (spare, by) = (offered.id, view.node);
+        let spare = offered.id;
+        let by = view.node;
         let is_usable = view.arbiter == ArbiterStatus::Approved
             && self.failures.0 < FAILURES_MAX
             && current.claim.failure.is_none()

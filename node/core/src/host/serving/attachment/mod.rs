@@ -118,7 +118,8 @@ impl Attachment {
         }
         let Phase::Attached(attached) = &self.phase else { return false };
         self.status.is_settled |= now.since(attached.since) >= SETTLES_AFTER;
-        let (epoch, is_lost) = (attached.epoch, has_read && attached.is_lost(now));
+        let epoch = attached.epoch;
+        let is_lost = has_read && attached.is_lost(now);
         if is_lost {
             (self.phase, self.read_at) = (Phase::Attaching(Attaching::new(epoch, now)), now);
             self.set_status(Some(epoch), false);
@@ -150,7 +151,8 @@ impl Attachment {
     }
 
     fn handle_read(&mut self, location: Location, now: BootNanos) {
-        let (interval, has_any) = (self.interval_of(Call::Read), location != Location::Elsewhere);
+        let interval = self.interval_of(Call::Read);
+        let has_any = location != Location::Elsewhere;
         self.read_at = now.after(interval);
         match &mut self.phase {
             Phase::Standby => {
@@ -201,7 +203,8 @@ impl Attachment {
     }
 
     fn handle_failure(&mut self, call: Call, fault: Fault, took: Duration, now: BootNanos) {
-        let (interval, is_busy) = (self.interval_of(call), fault.is_busy);
+        let interval = self.interval_of(call);
+        let is_busy = fault.is_busy;
         let retries = self.access.handle_failure((call, fault), &self.phase, took, now);
         let retry_at = now.after(Backoff::new(FIRST_RETRY, interval).delay(retries));
         match &mut self.phase {
