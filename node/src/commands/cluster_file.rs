@@ -168,7 +168,8 @@ pub(crate) fn rewrite(target: &Target, export: &ExportResponse, json: bool) -> a
     if !path.try_exists().unwrap_or(true) {
         return create(target, &path, export, json);
     }
-    let (text, name) = (read_text(&path)?, path.display());
+    let text = read_text(&path)?;
+    let name = path.display();
     let file = ClusterFile::parse(&path, &text)?;
     let running = settings_of(export)?.limited_to(file.settings);
     let config = file.config().map(|config| document::to_toml(&config.unwrap_or_default()));

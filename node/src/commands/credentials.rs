@@ -87,8 +87,8 @@ fn fetch(target: &Target) -> anyhow::Result<ListCredentialsResponse> {
 /// `name_key` says what the credentials' names are.
 fn print(mut list: Vec<Credential>, name_key: &str, output: Output) -> anyhow::Result<()> {
     list.sort_by_key(|credential| credential.expires_unix_ms);
-    let (mut rows, mut objects) =
-        (vec![heading(["ID", &name_key.to_uppercase(), "ROLE", "EXPIRES"])], Vec::new());
+    let mut rows = vec![heading(["ID", &name_key.to_uppercase(), "ROLE", "EXPIRES"])];
+    let mut objects = Vec::new();
     for Credential { id, name, role, expires_unix_ms, revoked } in list {
         objects.push(json!({
             "id": id, name_key: name, "role": role, "expires_unix_ms": expires_unix_ms,

@@ -50,7 +50,8 @@ pub(crate) fn init(data_dir: &Path, args: &Init) -> anyhow::Result<()> {
              with `leasehold member address {name} HOST:PORT`"
         ));
     }
-    let (Founded { node, cluster, .. }, next) = (founded, how_to_start(data_dir));
+    let Founded { node, cluster, .. } = founded;
+    let next = how_to_start(data_dir);
     let message = format!("{name} is node {node} of the new cluster {cluster}; next: {next}");
     out::done(&message, true, args.output.json)
 }
@@ -88,7 +89,8 @@ fn host_name() -> anyhow::Result<String> {
 
 /// The address from which this host reaches `peer`, or else its only address.
 fn host_address(peer: Option<&str>) -> anyhow::Result<IpAddr> {
-    let (all, source) = (host_addresses::read()?, peer.and_then(own_address::source_address_for));
+    let all = host_addresses::read()?;
+    let source = peer.and_then(own_address::source_address_for);
     let towards_peer = all.iter().filter(|own| Some(own.address) == source);
     only_address(towards_peer).or_else(|_| only_address(&all)).map_err(|found| {
         let found = Vec::from_iter(found.iter().map(ToString::to_string));
@@ -138,7 +140,8 @@ pub(crate) fn join(target: &Target, args: &Join) -> anyhow::Result<()> {
 
 /// With `--wait`, repeats the request for as long as it certainly had no effect.
 async fn request_admission(pending: &PendingJoin, args: &Join) -> anyhow::Result<JoinResponse> {
-    let (peer, until) = (&args.peer, Instant::now() + args.wait.unwrap_or_default());
+    let peer = &args.peer;
+    let until = Instant::now() + args.wait.unwrap_or_default();
     let endpoint = pending.endpoint(peer)?;
     let endpoint = endpoint.connect_timeout(Duration::from_secs(5)).timeout(JOIN_TIMEOUT);
     loop {

@@ -18,7 +18,8 @@ pub(crate) fn ipvs(target: &Target, args: &Ipvs) -> anyhow::Result<()> {
 }
 
 fn text(table: &Value, numbers: Numbers) -> String {
-    let (version, size) = (str_or_dash(&table["version"]), &table["connection_table_size"]);
+    let version = str_or_dash(&table["version"]);
+    let size = &table["connection_table_size"];
     let (of_service, of_server) = match numbers {
         Numbers::Connections => {
             ("Scheduler Flags", "           Forward Weight ActiveConn InActConn")
@@ -29,7 +30,8 @@ fn text(table: &Value, numbers: Numbers) -> String {
     let mut text = format!("IP Virtual Server version {version} (size={size})\n");
     text += &format!("Prot LocalAddress:Port {of_service}\n  -> RemoteAddress:Port{of_server}\n");
     for service in sorted(&table["services"]) {
-        let (protocol, address) = (prot(service), str_or_dash(&service["address"]));
+        let protocol = prot(service);
+        let address = str_or_dash(&service["address"]);
         text += &match stats(service, numbers) {
             Some(stats) => format!("{protocol}  {address:<27}{stats}\n"),
             None => format!("{protocol}  {address} {}\n", options(service)),

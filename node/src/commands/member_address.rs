@@ -104,7 +104,8 @@ pub(crate) fn renumber(data_dir: &Path, addresses: &[(String, String)]) -> anyho
     let mut directory = Directory::open(data_dir)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let state = runtime.block_on(store::last_state(&directory.store()))?;
-    let (own, mut listen) = (directory.settings().node, directory.settings().address().to_owned());
+    let own = directory.settings().node;
+    let mut listen = directory.settings().address().to_owned();
     let mut moved = Vec::new();
     for (name, address) in addresses {
         check_address(address)?;

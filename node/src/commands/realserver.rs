@@ -120,7 +120,8 @@ fn change_each(
     change: impl Fn(&mut RealServers, IpAddr) -> anyhow::Result<Vec<String>>,
 ) -> anyhow::Result<()> {
     need_root("realserver needs root: it changes addresses and settings of this machine")?;
-    let (mut servers, mut changes) = (RealServers::open(directory(options))?, Vec::new());
+    let mut servers = RealServers::open(directory(options))?;
+    let mut changes = Vec::new();
     for vip in &options.vip {
         changes.extend(change(&mut servers, *vip)?);
     }

@@ -39,7 +39,8 @@ pub(crate) fn status(target: &Target, args: &args::Status) -> anyhow::Result<()>
 /// Prints one update of `status --watch`. On a terminal, redraws in place and shows errors instead
 /// of failing, so the watch survives a daemon restart.
 fn watch_once(target: &Target, shows_all: bool) -> anyhow::Result<()> {
-    let (mut sheet, rows) = (Sheet::for_stdout(), out::terminal_rows());
+    let mut sheet = Sheet::for_stdout();
+    let rows = out::terminal_rows();
     sheet.line(Tone::Dim, &utc(unix_ms()));
     match fetch_holders_view(target) {
         Ok(status) => overview::status(&mut sheet, &status, shows_all),

@@ -17,7 +17,8 @@ pub(crate) fn read() -> anyhow::Result<Vec<HostAddress>> {
 pub(crate) async fn read_with_links() -> anyhow::Result<(Vec<HostAddress>, BTreeMap<String, Link>)>
 {
     let netlink = Addresses::open()?;
-    let (links, short_lived) = (links::list(netlink.handle()).await?, netlink.short_lived().await?);
+    let links = links::list(netlink.handle()).await?;
+    let short_lived = netlink.short_lived().await?;
     let all = netlink.read().await?.into_iter().map(|bound| HostAddress {
         suits_member: bound.own
             && !bound.secondary

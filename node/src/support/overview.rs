@@ -270,7 +270,8 @@ pub(crate) fn virtual_servers(sheet: &mut Sheet, servers: &[&VirtualServer], sta
             bare(name, "down", format!("too few real servers {source}").trim_end())
         });
         for real in &server.real_servers {
-            let (results, remarks) = (check_results(real, stated), remarks(real));
+            let results = check_results(real, stated);
+            let remarks = remarks(real);
             rows.push([
                 plain(format!("  -> {}", real.address)),
                 plain(&real.forward),

@@ -36,7 +36,8 @@ async fn with_progress<T>(
     mut step: impl AsyncFnMut() -> String,
 ) -> T {
     let show = async {
-        let (begun, mut line) = (Instant::now(), StatusLine::default());
+        let begun = Instant::now();
+        let mut line = StatusLine::default();
         loop {
             tokio::time::sleep(REFRESH_INTERVAL).await;
             line.show(&format!("{} ({} s)", step().await, begun.elapsed().as_secs()));

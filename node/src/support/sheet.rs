@@ -68,7 +68,8 @@ impl Sheet {
     /// Adds `margin` followed by `text`. The text wraps between words, and its continuation lines
     /// are indented by the width of `margin`.
     pub(crate) fn hanging(&mut self, margin: (Tone, &str), text: (Tone, &str)) {
-        let ((margin_tone, margin), (tone, text)) = (margin, text);
+        let (margin_tone, margin) = margin;
+        let (tone, text) = text;
         let max_width = self.columns.map_or(usize::MAX, |columns| {
             columns.saturating_sub(width(margin)).max(MIN_TEXT_WIDTH)
         });

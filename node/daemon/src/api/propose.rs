@@ -32,7 +32,8 @@ pub(super) async fn wait_for_standbys(
     raft: &RaftNode,
     index: u64,
 ) -> Result<Option<String>, Status> {
-    let (state, mut liveness) = (raft.state().borrow().clone(), raft.liveness());
+    let state = raft.state().borrow().clone();
+    let mut liveness = raft.liveness();
     let failed = liveness.borrow().failed_members();
     let has_peers = state.members.values().filter(|member| member.votes).count() > 1;
     let won = raft.won_spare().borrow().map(|spare| StandIn { spare, host: raft.node() });

@@ -24,12 +24,12 @@ pub fn supervise(data_dir: &Path) -> anyhow::Result<ExitCode> {
 }
 
 async fn run_daemon() -> anyhow::Result<i32> {
-    let (mut terminate, mut interrupt) =
-        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
-    let (mut hangup, mut child_ended) =
-        (signal(SignalKind::hangup())?, signal(SignalKind::child())?);
-    let (mut user1, mut user2) =
-        (signal(SignalKind::user_defined1())?, signal(SignalKind::user_defined2())?);
+    let mut terminate = signal(SignalKind::terminate())?;
+    let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut hangup = signal(SignalKind::hangup())?;
+    let mut child_ended = signal(SignalKind::child())?;
+    let mut user1 = signal(SignalKind::user_defined1())?;
+    let mut user2 = signal(SignalKind::user_defined2())?;
     let mut command = Command::new(std::env::current_exe()?);
     command.args(std::env::args_os().skip(1));
     let child = signals::with_requests_blocked(|| command.spawn());

@@ -29,8 +29,8 @@ pub(super) fn has_keepalived() -> bool {
 
 /// Call this before the store is opened.
 pub(super) async fn read(directory: &Directory) -> anyhow::Result<Served> {
-    let (own, saved) =
-        (directory.settings(), SavedFile::SERVED.read::<Option<Served>>(directory.path()));
+    let own = directory.settings();
+    let saved = SavedFile::SERVED.read::<Option<Served>>(directory.path());
     if saved.is_some()
         || own.role == Role::Witness
         || !store::exists(&directory.store())?
@@ -64,15 +64,17 @@ pub(super) fn follow(
     data_dir: PathBuf,
     taken: BTreeSet<IpAddr>,
 ) -> impl Future<Output = ()> + use<> {
-    let (raft, report, outages) =
-        (running.raft.clone(), running.report.clone(), running.outages.outages.clone());
+    let raft = running.raft.clone();
+    let report = running.report.clone();
+    let outages = running.outages.outages.clone();
     let mut first = FirstTakeover::new((running.node, running.incarnation), taken);
     let has_keepalived = report.borrow().taken_from_keepalived.is_some();
     async move {
         let saved = SavedFile::SERVED.keep_saved::<Served>(data_dir, LOSS);
         let mut states = raft.state();
         loop {
-            let (state, now) = (states.borrow_and_update().clone(), boot_now());
+            let state = states.borrow_and_update().clone();
+            let now = boot_now();
             let ttl = state.timing(raft.timing()).for_control().ttl;
             first.handle_leader(raft.has_working_leader(), now);
             let served = first.handle_state(&state, |holder| outages.has_heard(holder), ttl, now);

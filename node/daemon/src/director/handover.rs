@@ -58,7 +58,8 @@ pub(crate) async fn run(mut inputs: Inputs) {
 
 impl Inputs {
     fn hand_over(&mut self, catch_up: &CatchUp) {
-        let (request, begun) = (self.asked.borrow_and_update().clone(), boot_now());
+        let request = self.asked.borrow_and_update().clone();
+        let begun = boot_now();
         let groups = request.remaining(*self.done.borrow(), begun);
         let scope = scope_of(&request.state, &groups);
         // If the sync names an instance, only that instance's holder has sent connections.
@@ -88,11 +89,13 @@ impl Inputs {
 
     /// Sends the connections of the open leases. If that is interrupted, the catch-up stays due.
     fn catch_up(&self, state: &State, catch_up: &mut CatchUp) {
-        let (held, begun) = (self.open.borrow().clone(), boot_now());
+        let held = self.open.borrow().clone();
+        let begun = boot_now();
         let scope = scope_of(state, &held);
         // Once a lease has ended, the next holder's entries must not be overwritten.
         let is_interrupted = || {
-            let (open, now) = (self.open.borrow(), boot_now());
+            let open = self.open.borrow();
+            let now = boot_now();
             let has_ended = held.iter().any(|(group, lease)| {
                 open.get(group).is_none_or(|is| is.epoch != lease.epoch || is.until <= now)
             });
@@ -128,7 +131,8 @@ impl Inputs {
 fn scope_of<T>(state: &State, groups: &BTreeMap<GroupId, T>) -> Scope {
     let is_sent =
         |name: &str| state.groups.get(name).is_some_and(|group| groups.contains_key(group));
-    let (config, mut scope) = (&state.config, Scope::default());
+    let config = &state.config;
+    let mut scope = Scope::default();
     for (_, instance) in config.instances.iter().filter(|(name, _)| is_sent(name)) {
         scope.vips.extend(instance.vips().map(|vip| vip.address));
     }

@@ -16,7 +16,8 @@ pub(crate) async fn record(
     raft: RaftNode,
     mut report: watch::Receiver<MemberReport>,
 ) -> Option<()> {
-    let (node, mut states) = (raft.node(), raft.state());
+    let node = raft.node();
+    let mut states = raft.state();
     loop {
         let own = report
             .wait_for(|report| !report.own_addresses.is_empty())

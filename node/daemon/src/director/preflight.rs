@@ -79,7 +79,8 @@ pub(crate) async fn run(current: Current, after: &Config) -> anyhow::Result<Find
     }
 
     let verdicts = evaluate(after, &name, &tracked, &BTreeMap::new());
-    let (mut writer, revision) = (ReportWriter::new(found.report), Revision(u64::MAX));
+    let mut writer = ReportWriter::new(found.report);
+    let revision = Revision(u64::MAX);
     let fact = Fact::Tracking { verdicts, revision, is_complete: true, awaited: revision };
     writer.handle(fact, boot_now(), 0);
     found.report = writer.report().clone();

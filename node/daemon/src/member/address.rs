@@ -115,7 +115,8 @@ pub(crate) fn spawn(
     let (orders, queue) = mpsc::channel(1);
     let (more, listeners) = mpsc::channel(first.len());
     let sockets = first.iter().map(TcpListener::local_addr).collect::<Result<Vec<_>, _>>()?;
-    let (bound, listening) = (sockets.iter().copied().collect(), watch::Sender::new(sockets));
+    let bound = sockets.iter().copied().collect();
+    let listening = watch::Sender::new(sockets);
     for listener in first {
         more.try_send(listener).context("passing a listener to the peer service")?;
     }
@@ -264,7 +265,8 @@ impl Reconciler {
             }
             Step::Record if notice.is_none() => {
                 self.propose_address(&peers).await.with_context(|| {
-                    let (name, listens) = (&self.name, &self.listens);
+                    let name = &self.name;
+                    let listens = &self.listens;
                     format!(
                         "{name} listens at {listens}, but the cluster has not recorded this \
                          address yet"
@@ -285,8 +287,8 @@ impl Reconciler {
     ) -> anyhow::Result<Option<Problem>> {
         let all = state.config.instances.values().flat_map(Instance::vips);
         let vips: BTreeSet<IpAddr> = all.map(|vip| vip.address).collect();
-        let (name, listens) =
-            (self.name.clone(), self.behind_nat.as_ref().unwrap_or(&self.listens).clone());
+        let name = self.name.clone();
+        let listens = self.behind_nat.as_ref().unwrap_or(&self.listens).clone();
         let peers: Vec<String> = peers.iter().map(|(_, address)| address.clone()).collect();
         let check =
             move || own_address::notice(&name, &listens, peers.iter().map(String::as_str), &vips);

@@ -49,7 +49,8 @@ pub(crate) async fn run(Inputs { node, state, liveness, sources, pace, report }:
         Err(error) => return tracing::warn!(%error, "this member can't try the VIPs as a client"),
     };
     let client = Client { addresses: &addresses, sources: &sources };
-    let (mut probes, mut running) = (ClientProbes::default(), FuturesUnordered::new());
+    let mut probes = ClientProbes::default();
+    let mut running = FuturesUnordered::new();
     let mut rounds = interval(CLIENT_ROUND);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for round in 0_u64.. {
@@ -59,7 +60,8 @@ pub(crate) async fn run(Inputs { node, state, liveness, sources, pace, report }:
                 _ = rounds.tick() => break,
             }
         }
-        let (state, liveness) = (state.borrow().clone(), liveness.borrow().clone());
+        let state = state.borrow().clone();
+        let liveness = liveness.borrow().clone();
         for probe in probes.handle_round(node, &state, &liveness) {
             let pace = &pace;
             running.push(async move {

@@ -37,7 +37,8 @@ const REMEDY: &str = "to make this machine a member too, empty its data director
 
 /// Fails if another machine runs as this member.
 pub(crate) async fn refuse(settings: &Settings, dialer: &Dialer) -> anyhow::Result<()> {
-    let (name, address) = (&settings.name, settings.address());
+    let name = &settings.name;
+    let address = settings.address();
     if let Some(own) = local_addresses(settings, dialer) {
         return refuse_at_same_address(settings, &own).await;
     }
@@ -90,7 +91,8 @@ async fn refuse_at_same_address(settings: &Settings, own: &BTreeSet<IpAddr>) -> 
     }
     // A machine that can't look starts all the same.
     let Ok(Some(conflict)) = find_conflict(own).await else { return Ok(()) };
-    let (Conflict { address, other, goes_first }, name) = (conflict, &settings.name);
+    let Conflict { address, other, goes_first } = conflict;
+    let name = &settings.name;
     let limit = ORIGINAL_ANSWERS_WITHIN + if goes_first { Duration::ZERO } else { HEAD_START };
     if tokio::time::timeout(limit, hears_own_hello(settings, None)).await == Ok(true) {
         bail!(conflict.describe_clone(name));
@@ -123,14 +125,17 @@ impl Conflict {
 
 async fn find_conflict(own: &BTreeSet<IpAddr>) -> anyhow::Result<Option<Conflict>> {
     let addresses = Addresses::open()?;
-    let (all_bound, links) = (addresses.read().await?, links::list(addresses.handle()).await?);
+    let all_bound = addresses.read().await?;
+    let links = links::list(addresses.handle()).await?;
     for bound in all_bound.iter().filter(|bound| own.contains(&bound.address)) {
-        let (interface, address) = (bound.interface.clone(), bound.address);
+        let interface = bound.interface.clone();
+        let address = bound.address;
         let Some(link) = links.get(&interface).filter(|link| link.carries_hellos()) else {
             continue;
         };
         let probe = tokio::task::spawn_blocking(move || {
-            let (pace, purpose) = (&Pace::new("", Arc::default), Purpose::ConflictProbe);
+            let pace = &Pace::new("", Arc::default);
+            let purpose = Purpose::ConflictProbe;
             let pacing = Pacing { pace, purpose, is_cancelled: &|| false };
             who_claims(&interface, &[address], CLAIMED_WITHIN, pacing)
         });

@@ -41,7 +41,8 @@ impl ClusterFile {
     }
 
     pub fn parse(path: &Path, text: &str) -> Result<Self, RefusedFile> {
-        let (name, (text, document)) = (path.display().to_string(), cluster_file::split(text));
+        let name = path.display().to_string();
+        let (text, document) = cluster_file::split(text);
         let section = cluster_file::parse(&name, &text);
         let section = section.map_err(|error| RefusedFile::at(&name, &error))?;
         Self::of(path, section, document)

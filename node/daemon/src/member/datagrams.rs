@@ -93,7 +93,8 @@ impl Sockets {
 
 impl Datagrams for Sockets {
     fn paths(&self, node: NodeId) -> Vec<Path> {
-        let (addresses, links) = (self.addresses.borrow(), self.links.borrow());
+        let addresses = self.addresses.borrow();
+        let links = self.links.borrow();
         addresses
             .get(&node)
             .into_iter()
@@ -194,7 +195,8 @@ pub(crate) fn describe(path: Path) -> String {
 
 /// Publishes the UDP addresses of every peer.
 async fn publish_peers(raft: RaftNode, dialer: Arc<Dialer>, paths: watch::Sender<PathsByPeer>) {
-    let (mut state, known) = (paced(raft.state()), dialer.identity.host_addresses());
+    let mut state = paced(raft.state());
+    let known = dialer.identity.host_addresses();
     while !paths.is_closed() {
         let members = raft.members();
         for (node, peer) in members.voters.into_iter().chain(members.learners) {

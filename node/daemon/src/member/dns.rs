@@ -37,7 +37,8 @@ pub(crate) async fn resolve(known: &HostAddresses, host: &str) -> io::Result<Vec
 
 /// Resolves every member's name at intervals and whenever the members change.
 pub(super) async fn refresh(raft: RaftNode, dialer: Arc<Dialer>, directory: address::Handle) {
-    let (known, mut states) = (dialer.identity.host_addresses(), raft.state());
+    let known = dialer.identity.host_addresses();
+    let mut states = raft.state();
     let mut saved = HostAddresses::default().to_text();
     loop {
         let state = states.borrow_and_update().clone();

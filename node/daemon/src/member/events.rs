@@ -145,7 +145,8 @@ async fn watch_rollbacks(raft: &RaftNode, reporter: &Reporter) {
 }
 
 async fn watch_forks(raft: &RaftNode, reporter: &Reporter, report: &ReportSender) {
-    let (mut reports, mut known) = (report.subscribe(), None);
+    let mut reports = report.subscribe();
+    let mut known = None;
     while reports.changed().await.is_ok() {
         let fork = reports.borrow_and_update().conditions.fork().map(|fork| fork.text());
         let is_news = std::mem::replace(&mut known, fork.clone()) != fork;
@@ -157,7 +158,8 @@ async fn watch_forks(raft: &RaftNode, reporter: &Reporter, report: &ReportSender
 }
 
 async fn watch_address_conflicts(raft: &RaftNode, reporter: &Reporter, report: &ReportSender) {
-    let (mut reports, mut known) = (report.subscribe(), BTreeMap::new());
+    let mut reports = report.subscribe();
+    let mut known = BTreeMap::new();
     while reports.changed().await.is_ok() {
         let mut conflicts: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for (instance, found) in reports.borrow_and_update().conditions.iter() {
@@ -193,7 +195,8 @@ async fn watch_paths(
         let lines = second.iter().filter(is_down).map(|down| describe_down(raft, down, &second));
         report.send(Fact::PathsDown(lines.collect()));
         for PathStatus { voter, path, is_up } in watch.handle_samples(&first, &second) {
-            let (voter, path) = (raft.state().borrow().name_of(voter), datagrams::describe(path));
+            let voter = raft.state().borrow().name_of(voter);
+            let path = datagrams::describe(path);
             match is_up {
                 true => tracing::info!("renewals reach {voter} over {path} again"),
                 false => tracing::warn!("renewals do not reach {voter} over {path}"),
@@ -206,7 +209,8 @@ async fn watch_paths(
 fn describe_down(raft: &RaftNode, down: &PathStatus, all: &[PathStatus]) -> String {
     let spare = all.iter().filter(|other| other.voter == down.voter && other.is_up);
     let spare: Vec<_> = spare.map(|other| datagrams::describe(other.path)).collect();
-    let (voter, path) = (raft.state().borrow().name_of(down.voter), datagrams::describe(down.path));
+    let voter = raft.state().borrow().name_of(down.voter);
+    let path = datagrams::describe(down.path);
     format!("renewals do not reach {voter} over {path}, only over {}", spare.join(", "))
 }
 

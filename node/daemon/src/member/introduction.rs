@@ -53,7 +53,8 @@ async fn record_start(raft: &RaftNode, settings: Settings, incarnation: u64) {
             Err(error) => thread::die(&format!("founding the cluster: {error}")),
         }
     }
-    let (mut state, mut log_at) = (raft.state(), Some(Instant::now() + LOG_AFTER));
+    let mut state = raft.state();
+    let mut log_at = Some(Instant::now() + LOG_AFTER);
     loop {
         let now = state.borrow_and_update().clone();
         if let Some(own) = now.members.get(&settings.node).filter(|own| own.name != settings.name) {
@@ -104,7 +105,8 @@ async fn record_start(raft: &RaftNode, settings: Settings, incarnation: u64) {
 /// known to read the latest format. A rolling upgrade needs this: members that run the first
 /// release apply `started` but discard its format version.
 async fn repeat(raft: &RaftNode, started: Command) {
-    let (mut state, mut leadership) = (raft.state(), raft.leadership());
+    let mut state = raft.state();
+    let mut leadership = raft.leadership();
     let mut known = None;
     let mut complete = true;
     loop {

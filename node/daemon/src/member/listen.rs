@@ -23,7 +23,8 @@ pub(crate) async fn bind_all(
     settings: &Settings,
     known: &HostAddresses,
 ) -> anyhow::Result<Vec<TcpListener>> {
-    let (own, mut listeners) = (own_addresses(), Vec::new());
+    let own = own_addresses();
+    let mut listeners = Vec::new();
     for listen in [&settings.listen].into_iter().chain(&settings.also_listen) {
         // Ask DNS only if the name is new, or if this machine has lost the name's last address.
         let last = known.get(listen);

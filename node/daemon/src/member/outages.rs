@@ -53,7 +53,8 @@ impl OutageRecorder {
 
     async fn follow(&self) {
         let Self { mut open, mut taken, mut own_report, .. } = self.clone();
-        let (mut states, mut liveness) = (self.raft.state(), self.raft.liveness());
+        let mut states = self.raft.state();
+        let mut liveness = self.raft.liveness();
         let mut pruned = None;
         loop {
             let (local, state) = self.update();
@@ -90,7 +91,8 @@ impl OutageRecorder {
         let mut ended = self.outages.update(&local, &state);
         if !ended.is_empty() {
             let Self { outages, raft, dialer, reporter, .. } = self.clone();
-            let (state, at_unix_ms) = (state.clone(), unix_ms());
+            let state = state.clone();
+            let at_unix_ms = unix_ms();
             tokio::spawn(async move {
                 outages.ask_peers(&mut ended, &raft, dialer).await;
                 let records = ended.records(&state.name_of(raft.node()), &state, at_unix_ms);

@@ -16,7 +16,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) async fn watch(cluster_file: PathBuf, settings: Settings, report: ReportSender) {
     loop {
-        let (path, cluster, role) = (cluster_file.clone(), settings.cluster.clone(), settings.role);
+        let path = cluster_file.clone();
+        let cluster = settings.cluster.clone();
+        let role = settings.role;
         let examined = tokio::task::spawn_blocking(move || examine(&path, &cluster, role));
         let (fingerprint, fault) = examined.await.unwrap_or_default();
         if report.send(Fact::Secret { fingerprint, fault: fault.clone() })

@@ -38,7 +38,8 @@ pub(crate) fn is_patient(directory: &Directory) -> bool {
 
 /// The timing of `state`, in the format of `node.json`.
 pub(crate) fn stored(state: &State, first: Timing) -> Value {
-    let (changed, patient) = (state.retimed.is_some(), state.renews_with_voters());
+    let changed = state.retimed.is_some();
+    let patient = state.renews_with_voters();
     json!(Stored { timing: state.timing(first), changed, patient })
 }
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 #[must_use]
 pub fn parse_duration(text: &str) -> Option<Duration> {
     // humantime panics if a carry overflows its sum, so first add the terms up here.
-    let (mut rest, mut sum) = (text, Duration::ZERO);
+    let mut rest = text;
+    let mut sum = Duration::ZERO;
     while let Some(unit) = rest.find(char::is_alphabetic) {
         let next = rest[unit..].trim_start_matches(char::is_alphabetic);
         sum = sum.checked_add(humantime::parse_duration(rest.strip_suffix(next)?).ok()?)?;

@@ -51,7 +51,8 @@ fn terminal_size() -> Option<(usize, usize)> {
 
 /// Redraws the terminal with as many lines of `text` as fit without scrolling.
 pub fn screen(text: &str, rows: usize) -> anyhow::Result<()> {
-    let (lines, max_lines) = (text.lines().count(), rows.saturating_sub(2));
+    let lines = text.lines().count();
+    let max_lines = rows.saturating_sub(2);
     let more = (lines > max_lines).then(|| format!("(lines not shown: {})", lines - max_lines));
     let shown = text.lines().take(max_lines).chain(more.as_deref());
     let shown: String = shown.map(|line| format!("{line}\x1b[K\n")).collect();

@@ -51,7 +51,8 @@ pub(crate) fn trim() {
 /// `None` restores the ordinary policy and the thread's nice value.
 pub(crate) fn set_real_time(thread: Pid, priority: Option<i32>) -> nix::Result<()> {
     let policy = priority.map_or(libc::SCHED_OTHER, |_| libc::SCHED_RR | libc::SCHED_RESET_ON_FORK);
-    let (thread, priority) = (thread.as_raw(), priority.unwrap_or(0));
+    let thread = thread.as_raw();
+    let priority = priority.unwrap_or(0);
     // SAFETY: the kernel's `sched_param` is one int, which outlives the call.
     let result =
         unsafe { libc::syscall(libc::SYS_sched_setscheduler, thread, policy, &raw const priority) };

@@ -109,7 +109,8 @@ impl Bundle {
         let mut lines = Vec::new();
         // The oldest comes first, because the next change may drop it.
         for (age, revision) in history.revisions.iter().enumerate().rev() {
-            let (number, at) = (revision.number, revision.at_unix_ms);
+            let number = revision.number;
+            let at = revision.at_unix_ms;
             let title = format!("revision {number} of {}", utc(at));
             lines.push(format!("{title} by {}: {}", revision.author, revision.message));
             if self.revisions.contains(&(number, at)) {
@@ -155,8 +156,8 @@ fn redact(redactor: &Redactor, value: &mut Value) {
 }
 
 async fn events(client: &mut Client) -> anyhow::Result<Value> {
-    let (mut stream, mut lines) =
-        (reply(client.events(EventsRequest::default())).await?, Vec::new());
+    let mut stream = reply(client.events(EventsRequest::default())).await?;
+    let mut lines = Vec::new();
     while let Some(event) = stream.message().await? {
         lines.push(format!("{} {}", utc(event.at_unix_ms), event.text));
     }
@@ -165,7 +166,8 @@ async fn events(client: &mut Client) -> anyhow::Result<Value> {
 
 /// Explains the first instances, beginning with those that nobody serves.
 async fn explanations(client: &mut Client, status: &Status) -> anyhow::Result<Value> {
-    let (all, mut lines) = (status.instances.iter(), Vec::new());
+    let all = status.instances.iter();
+    let mut lines = Vec::new();
     let unserved = all.clone().filter(|instance| instance.unserved.is_some());
     let served = all.filter(|instance| instance.unserved.is_none());
     for instance in unserved.chain(served).take(EXPLANATIONS_MAX) {

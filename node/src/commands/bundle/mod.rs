@@ -51,8 +51,8 @@ async fn gather(target: &Target, cluster_file: Option<&Path>) -> anyhow::Result<
     let node = Identity::read(target.data_dir()).ok().filter(|_| !target.is_remote());
     let (settings, identity) = node.unzip();
     let file = cluster_file.and_then(|path| ClusterFile::read(path).ok());
-    let (mut bundle, mut members) =
-        (Bundle::default(), Members::new(settings.as_ref(), file.as_ref()));
+    let mut bundle = Bundle::default();
+    let mut members = Members::new(settings.as_ref(), file.as_ref());
     let mut own = settings.map_or_else(|| "this host".to_owned(), |settings| settings.name);
     match members::open(target.channel()).await {
         Ok(opened) => {

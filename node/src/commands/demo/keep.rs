@@ -27,7 +27,8 @@ pub(super) fn until_interrupted(
 ) -> anyhow::Result<()> {
     write_script(sandbox, &cluster.client, "")?;
     for node in cluster.nodes() {
-        let (binary, data_dir) = (sandbox.outside(binary), sandbox.outside(&node.data_dir));
+        let binary = sandbox.outside(binary);
+        let data_dir = sandbox.outside(&node.data_dir);
         let find_leasehold = format!(
             r#"[ "$1" = leasehold ] && shift && set -- {binary} --data-dir {data_dir} "$@""#
         );

@@ -12,7 +12,8 @@ const CHECK: &str = "timing";
 
 pub(super) fn examine(survey: &TimingMeasurement, settings: &Settings) -> Option<Finding> {
     let timing: Timing = serde_json::from_value(settings.timing.clone()).ok()?;
-    let ([round_trip, sync, late], recommended) = (survey.worst(), survey.recommended());
+    let [round_trip, sync, late] = survey.worst();
+    let recommended = survey.recommended();
     let gap = survey.unmeasured().map(|gap| format!(" ({gap})")).unwrap_or_default();
     let measured = format!(
         "worst round trip {round_trip:.1?}, disk sync {sync:.1?}, scheduling delay \

@@ -37,7 +37,8 @@ const SUBJECT: &str = "the edit";
 pub(crate) fn edit(target: &Target, args: &EditFile) -> anyhow::Result<()> {
     let status = show::fetch_membership_text(target)?;
     let text_at = |pointer| show::part(&status, pointer).map(|it| it.as_str().map(str::to_owned));
-    let (cluster, name) = (text_at("/cluster/id")?, text_at("/node/name")?.unwrap_or_default());
+    let cluster = text_at("/cluster/id")?;
+    let name = text_at("/node/name")?.unwrap_or_default();
     let folder = match target.is_remote() {
         true => remote_drafts()?.join(cluster.unwrap_or_default().replace(['/', '.'], "_")),
         false => target.data_dir().join(Directory::DRAFT),

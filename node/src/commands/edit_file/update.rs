@@ -30,7 +30,8 @@ pub(super) struct Version {
 
 impl Version {
     pub(super) fn parse(path: &Path, text: &str) -> anyhow::Result<Self> {
-        let (name, (section, document)) = (path.display().to_string(), cluster_file::split(text));
+        let name = path.display().to_string();
+        let (section, document) = cluster_file::split(text);
         if section.trim().is_empty() {
             let (config, diagnostics) = parse_document(&name, &document);
             return match diagnostics.iter().find(|diagnostic| diagnostic.is_error()) {
@@ -157,7 +158,8 @@ impl Snapshot {
             },
         };
         let text = self.conflict_without_match() + &text;
-        let (settings, file) = (self.running.settings, self.file.clone());
+        let settings = self.running.settings;
+        let file = self.file.clone();
         Ok(Base { is_file: file.as_ref() == Some(&text), text, lacks_edit, settings, file })
     }
 
@@ -181,7 +183,8 @@ impl Snapshot {
             settings: self.running.settings.limited_to(base.settings),
             config: self.running.config.clone(),
         };
-        let (listed, joined) = (ours.section.members(), self.running.section.members());
+        let listed = ours.section.members();
+        let joined = self.running.section.members();
         theirs.set_members(&self.last_match.members.update(&listed, &joined));
         let text = merge(file, [&base, &ours, &theirs])?;
         Version::of(&text).map(|_| text)

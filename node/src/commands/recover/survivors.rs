@@ -63,7 +63,8 @@ pub(super) async fn ask(
         Some((*node, *member, connect(identity, *node, member).await?))
     });
     let answering: Vec<_> = join_all(connecting).await.into_iter().flatten().collect();
-    let (mut findings, mut states) = (Findings::default(), Vec::new());
+    let mut findings = Findings::default();
+    let mut states = Vec::new();
     let mut logs = Logs { ends: [(identity.node(), own.applied)].into(), ..Logs::default() };
     let mut running = BTreeSet::from([identity.node()]);
     // A side that has lost a fork is to be given up, even with a quorum.

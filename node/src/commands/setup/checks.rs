@@ -25,7 +25,8 @@ pub(super) fn run(
         check_vips(remotes, hosts, plan)?;
     }
     for (nth, reason) in closed_ports(remotes, plan)? {
-        let (member, host) = (&mut plan.members[nth], &hosts[nth]);
+        let member = &mut plan.members[nth];
+        let host = &hosts[nth];
         let open = format!("open TCP and UDP port {} on {}", member.port(), host.destination);
         match host.facts.firewall {
             Some(firewall) if may_open_firewall => {
@@ -50,7 +51,8 @@ fn check_vips(remotes: &mut [Remote], hosts: &[Host], plan: &Plan) -> anyhow::Re
         if member.role == Role::Witness {
             return Ok(Vec::new());
         }
-        let (director, config) = (member.name.clone(), plan.config.clone().into());
+        let director = member.name.clone();
+        let config = plan.config.clone().into();
         remote.call(&Request::ProbeVips { director, config })
     })?;
     Ok(plan.check_vips_are_free(hosts, &answers.concat())?)
@@ -76,8 +78,9 @@ pub(super) fn closed_ports(
     let mut closed = BTreeMap::new();
     for (from, failures) in remotes.iter().zip(failures) {
         for (to, failure) in failures.into_iter().enumerate() {
-            let (from, host, address) =
-                (&from.destination, &remotes[to].destination, &peers[to].address);
+            let from = &from.destination;
+            let host = &remotes[to].destination;
+            let address = &peers[to].address;
             if let Some(failure) = failure {
                 let reason = format!("{from} cannot reach {host} at {address} by {failure}");
                 closed.entry(to).or_insert(reason);

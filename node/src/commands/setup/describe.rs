@@ -15,7 +15,8 @@ pub(super) fn plan(plan: &Plan, goal: &Goal, remotes: &[Remote]) -> String {
     let mut rows = vec![heading(["HOST", "NAME", "ROLE", "ADDRESS"])];
     let mut hosts_by_step: BTreeMap<(Step, String), Vec<&str>> = BTreeMap::new();
     for (member, remote) in plan.members.iter().zip(remotes) {
-        let (listed, host) = (member.listed.clone(), &remote.destination);
+        let listed = member.listed.clone();
+        let host = &remote.destination;
         rows.push([host.clone(), listed.name, listed.role.to_string(), listed.address].map(plain));
         for step in &member.steps {
             hosts_by_step.entry((*step, action(*step, member, remote))).or_default().push(host);

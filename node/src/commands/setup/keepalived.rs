@@ -85,7 +85,8 @@ pub(super) fn record(director: &str) -> anyhow::Result<Option<Recording>> {
     else {
         return Ok(None);
     };
-    let (text, recorder) = (config::read(Path::new(&path))?, Recorder::default());
+    let text = config::read(Path::new(&path))?;
+    let recorder = Recorder::default();
     drop(keepalived::to_config(
         &[Source { node: Some(director), file: &path, text: &text }],
         &recorder,
@@ -107,7 +108,8 @@ struct Recorder(RefCell<Recording>);
 
 impl Includes for Recorder {
     fn include(&self, from: &str, pattern: &str) -> Result<Included, String> {
-        let (included, mut recording) = (Disk.include(from, pattern), self.0.borrow_mut());
+        let included = Disk.include(from, pattern);
+        let mut recording = self.0.borrow_mut();
         let of_file = recording.includes.entry(from.to_owned()).or_default();
         of_file.insert(pattern.to_owned(), included.clone());
         included

@@ -119,7 +119,8 @@ fn read_arguments(args: &Setup) -> anyhow::Result<(Option<String>, Vec<WantedHos
 
 fn choices(args: &Setup) -> Choices {
     let Setup { interface, network, port, vrid, timing, .. } = args;
-    let (interface, timing) = (interface.clone(), timing.clone());
+    let interface = interface.clone();
+    let timing = timing.clone();
     Choices { interface, network: *network, port: *port, vrid: *vrid, timing }
 }
 

@@ -138,7 +138,8 @@ pub(super) fn last_line(text: &str) -> Option<&str> {
 }
 
 fn read_password(prompt: &str) -> anyhow::Result<String> {
-    let (terminal, mut password) = (io::stdin(), String::new());
+    let terminal = io::stdin();
+    let mut password = String::new();
     let usual = tcgetattr(&terminal)?;
     let mut silent = usual.clone();
     silent.local_modes = (usual.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;

@@ -125,7 +125,8 @@ fn final_state(
 }
 
 fn wait(director: &mut Remote, timeout: Duration) -> anyhow::Result<()> {
-    let (begun, mut line) = (Instant::now(), StatusLine::default());
+    let begun = Instant::now();
+    let mut line = StatusLine::default();
     while let Some(obstacle) = director.call::<Option<String>>(&Request::Obstacle)? {
         if begun.elapsed() >= timeout {
             let waited = humantime::format_duration(timeout);

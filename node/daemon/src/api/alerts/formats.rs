@@ -61,7 +61,8 @@ fn slack(message: &Message) -> Post {
         false => message.subject(),
     };
     let mut text = escaped(&format!("*{subject}*\n```\n{}", message.text.replace("``", "''")));
-    let (end, ellipsis) = ("\n```", "...");
+    let end = "\n```";
+    let ellipsis = "...";
     if text.len() + end.len() > CHAT_BYTES_MAX {
         text.truncate(text.floor_char_boundary(CHAT_BYTES_MAX - end.len() - ellipsis.len()));
         text += ellipsis;

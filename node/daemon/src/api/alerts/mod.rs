@@ -44,7 +44,8 @@ pub(crate) async fn run(
     let daemon = Daemon { sender: sender.clone(), stopping };
     let mut task = AlertTask::new(daemon, view.raft.clone(), unrecorded);
     while !*view.raft.removed().borrow() {
-        let (state, began) = (changes.borrow_and_update().clone(), Instant::now());
+        let state = changes.borrow_and_update().clone();
+        let began = Instant::now();
         let settings = &state.config.global.alerts;
         if delivery.handle_settings(settings) {
             task.retry_now();

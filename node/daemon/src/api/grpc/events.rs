@@ -48,7 +48,8 @@ impl ControlService {
         }
         let permit = self.watching.acquire_permit()?;
         let (sender, stream) = mpsc::channel(QUEUE_CAPACITY);
-        let (state, outbox) = (self.raft.state(), self.view.outbox.clone());
+        let state = self.raft.state();
+        let outbox = self.view.outbox.clone();
         let reader = Reader { request, state, outbox, sender: sender.clone() };
         let ending = self.watching.stopping.clone();
         tokio::spawn(async move {

@@ -115,7 +115,8 @@ impl Routes {
 
     /// Handles `/readyz`. A node stays ready during an election, but not without a quorum.
     fn readiness(&self) -> Answer {
-        let (view, state) = (&self.sources.view, self.sources.view.state());
+        let view = &self.sources.view;
+        let state = self.sources.view.state();
         let has_started = state
             .members
             .get(&view.node)

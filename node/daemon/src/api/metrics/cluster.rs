@@ -55,7 +55,8 @@ pub(super) fn write(out: &mut Exposition, sources: &Sources, presence: &Presence
 }
 
 fn raft(out: &mut Exposition, raft: &RaftNode, store: &Path) {
-    let (status, has_leader) = (raft.status(), raft.has_leader());
+    let status = raft.status();
+    let has_leader = raft.has_leader();
     let leads = raft.leadership().borrow().is_leader && has_leader;
     out.gauge(
         "leasehold_raft_has_leader",

@@ -33,7 +33,8 @@ impl Exposition {
         samples: impl IntoIterator<Item = (Labels<'a, N>, impl Number)>,
     ) {
         let metrics = samples.into_iter().map(|(labels, value)| {
-            let (mut metric, mut gauge) = (labelled(labels), Gauge::default());
+            let mut metric = labelled(labels);
+            let mut gauge = Gauge::default();
             gauge.set_value(value.float());
             metric.set_gauge(gauge);
             metric
@@ -48,7 +49,8 @@ impl Exposition {
         samples: impl IntoIterator<Item = (Labels<'a, N>, u64)>,
     ) {
         let metrics = samples.into_iter().map(|(labels, value)| {
-            let (mut metric, mut counter) = (labelled(labels), Counter::default());
+            let mut metric = labelled(labels);
+            let mut counter = Counter::default();
             counter.set_value(value.float());
             metric.set_counter(counter);
             metric
@@ -74,7 +76,8 @@ impl Exposition {
             bucket.set_cumulative_count(below);
             bucket
         });
-        let (mut metric, mut histogram) = (Metric::default(), Histogram::default());
+        let mut metric = Metric::default();
+        let mut histogram = Histogram::default();
         histogram.set_bucket(buckets.collect());
         histogram.set_sample_count(counts.iter().sum());
         histogram.set_sample_sum(sum.float());

@@ -38,7 +38,8 @@ pub(crate) struct Sources {
 impl Sources {
     /// Returns all metrics as text. This reads a few files, and is slow with a large configuration.
     pub(crate) fn scrape(&self, preview: Option<&FailoverPreview>) -> String {
-        let (mut out, presence) = (Exposition::default(), self.view.presence());
+        let mut out = Exposition::default();
+        let presence = self.view.presence();
         let vrrp = self.view.vrrp.borrow().clone();
         self.node(&mut out);
         let has_findings = preview.is_some_and(|preview| preview.findings.is_some());
@@ -59,7 +60,8 @@ impl Sources {
     }
 
     fn node(&self, out: &mut Exposition) {
-        let (view, identity) = (&self.view, self.view.address.identity());
+        let view = &self.view;
+        let identity = self.view.address.identity();
         let version = env!("CARGO_PKG_VERSION");
         let labels =
             [("cluster_id", identity.cluster()), ("member", &view.name), ("version", version)];

@@ -53,8 +53,10 @@ pub(super) fn write(out: &mut Exposition, view: &View, state: &State) {
             Some(([("virtual_server", &**name)], checks.quorum(server)?))
         }),
     );
-    let (homes, mut reals) = (state.config.vip_index(), Vec::new());
-    let (groups, open) = (state.groups_at(view.node), view.open.borrow().clone());
+    let homes = state.config.vip_index();
+    let mut reals = Vec::new();
+    let groups = state.groups_at(view.node);
+    let open = view.open.borrow().clone();
     let is_open = |name: &str| groups.get(name).is_some_and(|group| open.contains_key(group));
     out.gauges(
         "leasehold_virtual_server_held",

@@ -59,7 +59,8 @@ impl View {
         let state = self.state();
         let reports = self.governor.reports();
         let situation = PlacementInput::new(&state, &reports, |_, _| false);
-        let (directors, slots) = (situation.directors(), situation.slots());
+        let directors = situation.directors();
+        let slots = situation.slots();
         let director = directors.iter().position(|director| director.node == node);
         let slot = slots.iter().find(|slot| Some(slot.group) == state.group_named(instance));
         let (Some(director), Some(slot)) = (director, slot) else {

@@ -27,7 +27,8 @@ impl View {
         presence: &Presence,
         preview: Option<&FailoverPreview>,
     ) -> ClusterHealth {
-        let (expiry, now) = (self.identity.expiry(), SystemTime::now());
+        let expiry = self.identity.expiry();
+        let now = SystemTime::now();
         let leadership = self.raft.leadership().borrow().clone();
         let address = self.address.listening().borrow().first().map(ToString::to_string);
         let is_removed = *self.raft.removed().borrow();

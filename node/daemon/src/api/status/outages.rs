@@ -17,7 +17,8 @@ impl View {
         presence: &'a Presence,
         preview: Option<&FailoverPreview>,
     ) -> BTreeMap<&'a str, Outage> {
-        let (state, now) = (&presence.state, boot_now());
+        let state = &presence.state;
+        let now = boot_now();
         let running = self.outages.running(state.timing(self.raft.timing()).ttl);
         // Before that format, only the leader hears the holders.
         if running.is_empty() || state.common_format() < VOTER_RENEWALS {

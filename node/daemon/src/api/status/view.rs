@@ -339,7 +339,8 @@ impl View {
     /// The faults and remarks from tracking, by instance and director. A follower has only its own
     /// entries; the leader has every director's.
     fn tracking(&self, state: &State) -> BTreeMap<String, BTreeMap<String, Vec<String>>> {
-        let (reports, own) = (self.governor.reports(), self.own_report.borrow().clone());
+        let reports = self.governor.reports();
+        let own = self.own_report.borrow().clone();
         let mut all: BTreeMap<String, BTreeMap<String, Vec<String>>> = BTreeMap::new();
         for (id, member) in state.members.iter() {
             let report: &MemberReport = match reports.get(*id) {

@@ -199,7 +199,8 @@ fn real_server(
     let name = RealName::new(server, real.address);
     let word = facts.state.overrides.get(&name).copied();
     let effective = facts.checks.health.effective(server, real, &facts.state.overrides);
-    let (mut down_for, mut up_for) = (Vec::new(), Vec::new());
+    let mut down_for = Vec::new();
+    let mut up_for = Vec::new();
     // With `ha_suspend`, only the holder runs the checks.
     let witnesses = if server.ha_suspend { &[] } else { facts.reports };
     for witness in witnesses.iter().filter(|witness| facts.concerns(witness.name, server)) {

@@ -20,8 +20,8 @@ pub(crate) struct CheckedTiming {
 impl ClusterTiming {
     /// Checks the `asked` timing against the members' measurements. `None` asks for automatic timing.
     pub(crate) async fn check(&self, asked: Option<Timing>) -> Result<CheckedTiming, Status> {
-        let (choice, current) =
-            (asked.map_or(TimingSource::Auto, |_| TimingSource::Manual), self.current());
+        let choice = asked.map_or(TimingSource::Auto, |_| TimingSource::Manual);
+        let current = self.current();
         let change = self.retime(asked.unwrap_or(current), choice);
         check_supported(&self.state(), &change)?;
         let survey = self.measure_all().await;
@@ -36,7 +36,8 @@ impl ClusterTiming {
 
     /// Whether the timing change at `index` is complete, and this node's Raft uses the new timing.
     pub(crate) fn is_in_force(&self, index: u64) -> bool {
-        let (state, running) = (self.state(), self.raft.timing());
+        let state = self.state();
+        let running = self.raft.timing();
         let timing = state.timing(running);
         state.applied >= index
             && state.longest_timing(running) == timing
@@ -55,7 +56,8 @@ impl ClusterTiming {
 
 /// With automatic timing, the leader measures periodically and changes to the recommended profile.
 pub(crate) async fn tune(timing: ClusterTiming) {
-    let (mut tuner, mut states) = (Tuner::default(), timing.raft.state());
+    let mut tuner = Tuner::default();
+    let mut states = timing.raft.state();
     let is_auto = |state: &State| state.retimed.is_some_and(|retimed| retimed.auto);
     while states.wait_for(|state| is_auto(state)).await.is_ok() {
         sleep(MEASURE_EVERY).await;

@@ -33,7 +33,8 @@ impl Daemon {
         received_lists: ReceivedLists,
     ) -> anyhow::Result<Vec<(&'static str, Thread)>> {
         let Self { channels, settings, .. } = self;
-        let (reannounce, lower_adverts) = (mpsc::channel(ADVERTS), mpsc::channel(ADVERTS));
+        let reannounce = mpsc::channel(ADVERTS);
+        let lower_adverts = mpsc::channel(ADVERTS);
         let server_changes = notify::server_changes();
         let reports = self.own_report.clone();
         tokio::spawn(after_fork::announce(self.raft.clone(), reports, reannounce.0.clone()));

@@ -89,7 +89,8 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
 
     let (orders, orders_reader) = mpsc::channel(ORDERS);
     let (list_receiver, received_lists) = ListReceiver::new(raft.state());
-    let (channels, report) = (Channels::default(), ReportSender::new(parts.first_report));
+    let channels = Channels::default();
+    let report = ReportSender::new(parts.first_report);
     tokio::spawn(own_real_servers::record(raft.clone(), report.subscribe()));
     let daemon = Daemon {
         governor: governor::spawn(raft.clone(), channels.liveness.reader()),
@@ -134,7 +135,8 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     let stopped = serving.stop.subscribe();
     let http =
         parts.http.map(|http| daemon.start_http(http, control, store, stopped)).transpose()?;
-    let (recorder, orders) = (daemon.recorder(), daemon.orders);
+    let recorder = daemon.recorder();
+    let orders = daemon.orders;
     Ok(Running {
         address,
         node,
@@ -221,7 +223,9 @@ impl Daemon {
         let (to_voters, calls, channels) =
             ToVoters::new(raft.clone(), dialer.clone(), sockets, channels.paths.writer());
         let Settings { name, incarnation, .. } = self.settings.clone();
-        let (raft, keys, report) = (raft.clone(), dialer.identity.clone(), self.report.clone());
+        let raft = raft.clone();
+        let keys = dialer.identity.clone();
+        let report = self.report.clone();
         tokio::spawn(forks::run(forks::Inputs { raft, name, incarnation, keys, channels, report }));
         (to_voters, calls)
     }
@@ -275,7 +279,8 @@ impl Daemon {
     /// Starts the threads that answer a load balancer's probes, and that probe the other members.
     fn start_probes(&self, holder_probe: Option<SocketAddr>) -> anyhow::Result<()> {
         if let Some(address) = holder_probe {
-            let (probe, report) = (self.holder_probe(), self.report.clone());
+            let probe = self.holder_probe();
+            let report = self.report.clone();
             thread::spawn("holder-probe", move || probe.listen(address, report))?;
         }
         let inputs = client_probes::Inputs {
@@ -327,7 +332,8 @@ impl Daemon {
             operators.spawn(confirm::revert_when_due(self.raft.clone(), self.settings.incarnation));
         }
         let Some(file) = self.cluster_file.clone() else { return };
-        let (settings, report) = (self.settings.clone(), self.report.clone());
+        let settings = self.settings.clone();
+        let report = self.report.clone();
         operators.spawn(crate::member::secret::watch(file.path.clone(), settings, report));
         operators.spawn(follow::run(config.clone(), file, self.report.clone()));
     }
@@ -452,7 +458,8 @@ impl Daemon {
         operators: &Handle,
     ) -> Serving {
         let Self { dialer, .. } = self;
-        let (raft, governor) = (self.raft.clone(), self.governor.clone());
+        let raft = self.raft.clone();
+        let governor = self.governor.clone();
         let identity = dialer.identity.clone();
         let services = Services {
             state: raft.state(),
@@ -480,9 +487,11 @@ impl Daemon {
             // A dropped sender also means stop.
             let _ = stopped.wait_for(|stop| *stop).await;
         };
-        let (peers_stop, local_stop) = (wait(stopped.clone()), wait(stopped));
+        let peers_stop = wait(stopped.clone());
+        let local_stop = wait(stopped);
         let health = {
-            let (polled, paced) = (raft.clone(), raft.clone());
+            let polled = raft.clone();
+            let paced = raft.clone();
             standard_services::health(move || polled.has_leader(), move |span| paced.pause(span))
         };
         let local = operators.spawn(serve::local(socket, control, health.clone(), local_stop));

@@ -80,14 +80,16 @@ impl Host {
     pub fn read(path: &Path, name: Option<&str>) -> anyhow::Result<Option<Self>> {
         let file = ClusterFile::read(path)?;
         file.config()?;
-        let (secret, shown) = (file.secret()?, path.display());
+        let secret = file.secret()?;
+        let shown = path.display();
         let named =
             file.members.iter().filter(|member| name.is_none_or(|name| member.name == name));
         ensure!(named.clone().next().is_some(), "{shown} does not list {}", name.unwrap_or(""));
         let mut here = named.filter(|member| own_address::is_here(&member.address));
         let Some(own) = here.next().cloned() else { return Ok(None) };
         if let Some(other) = here.next() {
-            let (first, second) = (&own.name, &other.name);
+            let first = &own.name;
+            let second = &other.name;
             bail!("{shown}: both {first} and {second} are on this machine; choose with --name");
         }
         own_address::check_reachable(&own.address)?;
@@ -163,7 +165,8 @@ impl Founding {
         host: &Host,
         fence: FenceKind,
     ) -> anyhow::Result<()> {
-        let (members, own) = (&host.file.members, &host.own);
+        let members = &host.file.members;
+        let own = &host.own;
         if self.server.as_ref().is_some_and(|server| !server.is_for(own, members)) {
             self.stop_server().await;
             self.bootstrap = Bootstrap::default();

@@ -74,8 +74,8 @@ impl InquiryServer {
         secret: &SharedSecret,
     ) -> anyhow::Result<Self> {
         let listener = TcpListenerStream::new(listen::bind(&own.address)?);
-        let (state, secret) =
-            (watch::Sender::new(empty(members)), watch::Sender::new(secret.clone()));
+        let state = watch::Sender::new(empty(members));
+        let secret = watch::Sender::new(secret.clone());
         let host = EmptyHost {
             name: own.name.clone(),
             state: state.subscribe(),
@@ -127,7 +127,8 @@ struct EmptyHost {
 #[tonic::async_trait]
 impl Admission for EmptyHost {
     async fn inquire(&self, request: Request<Signed>) -> Result<Response<Signed>, Status> {
-        let (secret, state) = (self.secret.borrow().clone(), self.state.borrow().clone());
+        let secret = self.secret.borrow().clone();
+        let state = self.state.borrow().clone();
         reply_to_inquiry(&secret, request.get_ref(), &self.name, state).map(Response::new)
     }
 

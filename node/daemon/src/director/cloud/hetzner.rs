@@ -108,7 +108,9 @@ impl Hetzner {
     /// The API can't search by address, so this lists the floating IPs until all VIPs are found.
     pub(super) async fn read(&mut self) -> anyhow::Result<Outcome> {
         let server = self.server().await?;
-        let (mut found, mut pages, mut searched_pages) = (Vec::<FloatingIp>::new(), 0, 0);
+        let mut found = Vec::<FloatingIp>::new();
+        let mut pages = 0;
+        let mut searched_pages = 0;
         let mut next_page = Some(self.known.skipped_pages + 1);
         while let Some(missing) =
             self.vips.iter().find(|vip| !found.iter().any(|ip| ip.contains(**vip)))
@@ -169,7 +171,8 @@ impl Hetzner {
             bail!(Problem::new(format!("Hetzner has blocked floating IP {id}"), "ask its support"));
         }
         let first = self.known.floating_ips.first().context("no floating IP was read")?;
-        let (path, owner) = (format!("floating_ips/{}", first.id), first.server);
+        let path = format!("floating_ips/{}", first.id);
+        let owner = first.server;
         let token = Some(self.token().await?);
         if token != self.known.tested_token {
             let result = self.request(Method::PUT, &path, Some(json!({})), None).await;

@@ -72,7 +72,8 @@ pub(crate) async fn run(mut inputs: Inputs, data_dir: PathBuf) {
     let mut restored = saved.borrow().clone();
     let (statuses, mut changes) = watch::channel(Statuses::new());
     let mut tasks = BTreeMap::<String, RunningTask>::new();
-    let (mut config, mut directors) = (Arc::<Config>::default(), 0);
+    let mut config = Arc::<Config>::default();
+    let mut directors = 0;
     loop {
         let state = inputs.state.borrow_and_update().clone();
         let count = state.members.values().filter(|member| member.role == Role::Director).count();
@@ -109,7 +110,8 @@ fn reconcile(
     inputs: &Inputs,
     statuses: &watch::Sender<Statuses>,
 ) {
-    let (targets, vips) = (Target::all(config, &inputs.name), private_vips(config, &inputs.name));
+    let targets = Target::all(config, &inputs.name);
+    let vips = private_vips(config, &inputs.name);
     let ended: Vec<_> =
         tasks.extract_if(.., |name, task| targets.get(name) != Some(&task.target)).collect();
     let (before, mut after) = (statuses.borrow().clone(), Statuses::new());
@@ -132,9 +134,11 @@ fn reconcile(
         let attachment = Attachment::resume(status);
         after.insert(name.clone(), (attachment.status(), None));
         let (context, reader) = watch::channel(wanted);
-        let (instance, inputs, statuses) = (name.clone(), inputs.clone(), statuses.clone());
-        let (provider, failed_members) =
-            (Provider::new(target.clone(), &inputs.sources), [].into());
+        let instance = name.clone();
+        let inputs = inputs.clone();
+        let statuses = statuses.clone();
+        let provider = Provider::new(target.clone(), &inputs.sources);
+        let failed_members = [].into();
         let task = Task { instance, inputs, context: reader, statuses, attachment, failed_members };
         let handle = tokio::spawn(task.run(provider));
         tasks.insert(name, RunningTask { target, context, handle });

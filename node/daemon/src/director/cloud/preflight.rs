@@ -44,7 +44,8 @@ async fn try_target(
     sources: &Sources,
 ) -> Tried {
     let added = Vec::from_iter(target.names().filter(|name| !known.contains(name)));
-    let (mut provider, mut warnings) = (Provider::new(target, sources), Vec::new());
+    let mut provider = Provider::new(target, sources);
+    let mut warnings = Vec::new();
     provider.call(Call::Read, None, vips).await?;
     if let Outcome::Tested(Some(warning)) = provider.call(Call::Test, None, vips).await? {
         warnings.push(warning.to_string());

@@ -46,7 +46,8 @@ impl Target {
             Cloud::Hetzner(_) => Vec::new(),
             Cloud::Command(commands) => vec![commands.check.command.clone()],
         };
-        let (interface, vips) = (self.interface.clone(), self.vips.clone());
+        let interface = self.interface.clone();
+        let vips = self.vips.clone();
         Addresses { provider: self.cloud.provider().to_owned(), interface, vips, resources }
     }
 

@@ -47,10 +47,11 @@ impl Task {
                 vips.clone_from(&self.context.borrow().vips_of_interface);
                 self.attachment.repeat_test(boot_now());
             }
-            let ((call, at), begun) = (self.attachment.next_call(), boot_now());
+            let (call, at) = self.attachment.next_call();
+            let begun = boot_now();
             if begun < at {
-                let (mut liveness, mut context) =
-                    (self.inputs.liveness.clone(), self.context.clone());
+                let mut liveness = self.inputs.liveness.clone();
+                let mut context = self.context.clone();
                 tokio::select! {
                     () = self.lease_differs_from(lease) => {}
                     Ok(()) = liveness.changed() => {}
@@ -84,7 +85,8 @@ impl Task {
         begun: BootNanos,
         previous: BootNanos,
     ) {
-        let (before, now) = (self.attachment.status(), boot_now());
+        let before = self.attachment.status();
+        let now = boot_now();
         let is_lost = self.attachment.handle_outcome(call, outcome, begun, now);
         let Some(group) = self.inputs.state.borrow().groups.get(&self.instance).copied() else {
             return;

@@ -199,7 +199,8 @@ impl Host<'_> {
         need: &Need,
         seen: &mut HostRoutes,
     ) -> Option<ConnectivityFault> {
-        let (vip, handle) = (*need.vips.first()?, self.addresses.handle());
+        let vip = *need.vips.first()?;
+        let handle = self.addresses.handle();
         let is_in_subnet = |entry: &&Bound| {
             entry.interface == interface && Network::of(entry.address, entry.prefix).contains(vip)
         };

@@ -48,7 +48,8 @@ impl FirewallCheck {
         });
         self.passed = passed.map(|(group, _)| *group).collect();
 
-        let (homes, mut examples) = (config.vip_index(), BTreeMap::new());
+        let homes = config.vip_index();
+        let mut examples = BTreeMap::new();
         for server in config.virtual_servers.iter() {
             let Some(real) = nat_servers(server).next() else { continue };
             for instance in homes.of_server(server).into_iter().filter_map(|(_, home)| home) {

@@ -209,7 +209,8 @@ impl ConnectivityThread {
         // trigger a report.
         self.connectivity.revision = self.revision;
         self.reconcile_monitors(&links);
-        let (hellos, replies) = (self.socket.receive_hellos(), self.socket.receive_replies());
+        let hellos = self.socket.receive_hellos();
+        let replies = self.socket.receive_replies();
         self.handle_hellos(&links, &hellos);
         let results = self.probes.handle_round(&links, &replies);
         self.probe_for_other_clusters(&links, &hellos, &replies, &results);

@@ -115,7 +115,8 @@ impl Checks {
         at: BootNanos,
     ) {
         let spread = rand::random();
-        let (check, alpha) = (method::normalize(&wanted.check), wanted.alpha);
+        let check = method::normalize(&wanted.check);
+        let alpha = wanted.alpha;
         let checker = match verdict {
             Some(verdict) => Checker::continuing(&check, alpha, verdict, spread, at),
             None => Checker::new(&check, alpha, spread, at),

@@ -192,7 +192,8 @@ impl Thread {
         &mut self,
         report: impl FnOnce(&mut ChangeReporter, HealthSnapshot<'_>) -> T,
     ) -> T {
-        let (health, reasons) = (self.health.borrow(), self.reasons.borrow());
+        let health = self.health.borrow();
+        let reasons = self.reasons.borrow();
         let snapshot = HealthSnapshot {
             config: &self.config,
             groups: &self.groups,

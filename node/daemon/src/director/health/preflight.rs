@@ -51,7 +51,8 @@ pub(crate) async fn probe(
             findings.insert((server.key(), real.address), verdict.into());
         }
     }
-    let (old, mut changed) = (checks(&before), checks(&with_port_checks(&before, &after)));
+    let old = checks(&before);
+    let mut changed = checks(&with_port_checks(&before, &after));
     // A real server that loses all its checks is up.
     findings.retain(|id, _| changed.contains_key(id));
     changed.retain(|id, checks| old.get(id) != Some(checks));
@@ -116,7 +117,8 @@ fn with_port_checks(before: &Config, after: &Config) -> Config {
 
 /// Fails the real servers whose address becomes a VIP: their traffic would stay on the holder.
 fn shadowed(before: &Config, after: &Config) -> Outcomes {
-    let (old, new, mut all) = (before.vip_index(), after.vip_index(), Outcomes::new());
+    let (old, new) = (before.vip_index(), after.vip_index());
+    let mut all = Outcomes::new();
     for server in &before.virtual_servers {
         for address in server.real_servers.iter().map(|real| real.address) {
             if new.of(address.ip()).is_some() && old.of(address.ip()).is_none() {
@@ -130,7 +132,8 @@ fn shadowed(before: &Config, after: &Config) -> Outcomes {
 
 async fn run_all(checks: ChecksByServer, numbers: &Numbers, sources: &Sources) -> Outcomes {
     let last_start = Instant::now() + PREFLIGHT_STARTS_WITHIN;
-    let (mut running, mut ended) = (FuturesUnordered::new(), Vec::new());
+    let mut running = FuturesUnordered::new();
+    let mut ended = Vec::new();
     for (id, checks) in checks {
         for settings in checks {
             if running.len() == MAX_CONCURRENT_PROBES {

@@ -172,7 +172,8 @@ impl Scheduler {
         self.set_due(number, None);
         let Some(check) = self.checks.get_mut(&number) else { return };
         let Some(mut method) = check.method.take() else { return };
-        let (sockets, file_numbers) = (self.sockets.clone(), self.file_numbers.clone());
+        let sockets = self.sockets.clone();
+        let file_numbers = self.file_numbers.clone();
         check.probe = Some(self.probes.spawn(async move {
             let _socket = if method.has_socket() { sockets.acquire().await.ok() } else { None };
             let file_numbers = file_numbers.borrow().clone();

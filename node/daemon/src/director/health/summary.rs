@@ -36,8 +36,10 @@ pub(crate) struct Inputs {
 
 /// Runs until the checks end. Reports nothing before they have first published their state.
 pub(crate) async fn run(mut inputs: Inputs) {
-    let (mut summary, mut due) = (RealServerSummary::default(), None);
-    let (mut new, mut seen) = (NewServers::default(), None::<Arc<State>>);
+    let mut summary = RealServerSummary::default();
+    let mut due = None;
+    let mut new = NewServers::default();
+    let mut seen = None::<Arc<State>>;
     loop {
         tokio::select! {
             changed = inputs.health.changed() => if changed.is_err() { return },

@@ -65,7 +65,8 @@ impl KernelThread {
             return;
         }
         let state = self.inputs.desired.borrow().state.clone();
-        let (homes, now) = (instances_of(&state.config, &self.inputs.name), boot_now());
+        let homes = instances_of(&state.config, &self.inputs.name);
+        let now = boot_now();
         let mut groups = BTreeSet::new();
         for (binding, why) in lost {
             if let Some(name) = homes.get(&binding.vip()) {
@@ -149,7 +150,8 @@ impl KernelThread {
             let desired = self.inputs.desired.borrow();
             (desired.state.clone(), desired.serial > 0)
         };
-        let (config, now) = (&state.config, boot_now());
+        let config = &state.config;
+        let now = boot_now();
         let before =
             std::mem::replace(&mut self.ability.checked_config, is_known.then(|| config.clone()));
         // Bind probes need the BPF fence. Without it, the probed addresses would reply to clients.
@@ -217,7 +219,8 @@ impl KernelThread {
     /// Runs the bind probes that are due: binds the VIPs behind the closed fence, then unbinds
     /// them.
     pub(super) async fn run_bind_probes(&mut self) -> anyhow::Result<()> {
-        let (config, now) = (self.inputs.desired.borrow().state.config.clone(), boot_now());
+        let config = self.inputs.desired.borrow().state.config.clone();
+        let now = boot_now();
         let never_held = config.never_held_by(&self.inputs.name);
         let can_try = |name: &String| {
             let instance = config.instances.get(name).filter(|_| !never_held.contains(&**name));
@@ -271,7 +274,8 @@ impl KernelThread {
         }
         let retiring: BTreeSet<IpAddr> =
             state.retiring.iter().map(|entry| entry.vip.address).collect();
-        let (mut tried, untried) = (Vec::new(), self.ability.probes.unprobed());
+        let mut tried = Vec::new();
+        let untried = self.ability.probes.unprobed();
         for name in names {
             let instance = state.config.instances.get(name);
             let Some((instance, group)) = instance.zip(state.groups.get(name)) else { continue };

@@ -89,7 +89,8 @@ impl AddressConflicts {
                 .into_values()
                 .partition(|binding| self.pace.interval(binding.address).is_zero());
             if !unpaced.is_empty() {
-                let (this, own) = (self.clone(), own.clone());
+                let this = self.clone();
+                let own = own.clone();
                 tokio::task::spawn_blocking(move || this.probe_batch(unpaced, &own));
             }
             paced.retain(|binding| self.waiting().insert(place(binding)));
@@ -108,7 +109,8 @@ impl AddressConflicts {
             for binding in &batch {
                 self.waiting().remove(&place(binding));
             }
-            let (this, own) = (self.clone(), own.clone());
+            let this = self.clone();
+            let own = own.clone();
             // This fails only when the daemon stops.
             let _ = tokio::task::spawn_blocking(move || this.probe_batch(batch, &own)).await;
         }

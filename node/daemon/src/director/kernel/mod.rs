@@ -177,7 +177,8 @@ impl KernelThread {
         let mut pending = PendingWork::default();
         self.send_first_reports().await?;
         loop {
-            let (announce, due) = (self.announcements.poll_timeout(), self.serving.poll_timeout());
+            let announce = self.announcements.poll_timeout();
+            let due = self.serving.poll_timeout();
             tokio::select! {
                 biased;
                 // Before all other work: an address whose lifetime is not refreshed expires.

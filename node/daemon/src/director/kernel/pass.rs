@@ -16,7 +16,8 @@ use crate::support::wake;
 impl KernelThread {
     /// Passes the latest inputs to [`Serving`](leasehold_node_core::host::serving::Serving).
     pub(super) fn update_serving(&mut self) {
-        let (desired, now) = (self.inputs.desired.borrow_and_update().clone(), boot_now());
+        let desired = self.inputs.desired.borrow_and_update().clone();
+        let now = boot_now();
         self.serving.handle_services_ready(*self.inputs.services_ready.borrow_and_update());
         self.serving.handle_desired(desired, self.inputs.timing.ttl, now);
         let late = self.serving.handle_timeout(now);

@@ -31,7 +31,8 @@ impl FenceRepairs {
         links: &BTreeMap<String, Link>,
         to: &Inputs,
     ) {
-        let (now, was_attaching) = (boot_now(), self.is_attaching);
+        let now = boot_now();
+        let was_attaching = self.is_attaching;
         let mut repairs = Vec::new();
         // Attaching the fence to a new interface is normal, and is not reported as a repair.
         for name in &attached.lacking {

@@ -79,7 +79,8 @@ impl KernelThread {
     }
 
     fn homes(&self, config: &Config) -> BTreeMap<Zoned, VipInterface> {
-        let (drops_packets, name) = (self.may_translate_to_itself(config), &self.inputs.name);
+        let drops_packets = self.may_translate_to_itself(config);
+        let name = &self.inputs.name;
         let mut homes = BTreeMap::new();
         for instance in config.instances.values() {
             for vip in instance.vips() {

@@ -48,7 +48,8 @@ impl Lateness {
             sum += count;
             Bucket { count: sum, le_us: *end }
         });
-        let (count, max_ns) = (self.counts.iter().sum(), self.max_ns);
+        let count = self.counts.iter().sum();
+        let max_ns = self.max_ns;
         status::Lateness { count, max_ns, up_to: up_to.collect() }
     }
 }

@@ -28,12 +28,14 @@ pub(crate) async fn inspect(
     tries_ports: bool,
 ) -> anyhow::Result<Inspection> {
     let Current { name, state, tracked, sources, pace, .. } = current;
-    let (mut config, addresses) = (CheckedConfig::default().of(&state), Addresses::open()?);
+    let mut config = CheckedConfig::default().of(&state);
+    let addresses = Addresses::open()?;
     for key in config.never_served_by(&name) {
         Arc::make_mut(&mut config).virtual_servers.remove(&key);
     }
-    let (empty, unchecked, numbers) =
-        (State::default(), Health::default(), Arc::new(tracked.files.clone()));
+    let empty = State::default();
+    let unchecked = Health::default();
+    let numbers = Arc::new(tracked.files.clone());
     let mut links = links::list(addresses.handle()).await?;
     let services = Config::clone(&config);
     let (pools, failed_services, answers, active, scripts) = tokio::join!(

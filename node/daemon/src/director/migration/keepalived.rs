@@ -31,7 +31,8 @@ pub(super) async fn observe(
     addresses: &Addresses,
     runs: bool,
 ) -> anyhow::Result<Keepalived> {
-    let (links, bound) = (links::list(addresses.handle()).await?, addresses.read().await?);
+    let links = links::list(addresses.handle()).await?;
+    let bound = addresses.read().await?;
     let bound = BTreeSet::from_iter(bound.iter().map(|entry| (entry.address, &*entry.interface)));
     let mut vips = BTreeSet::new();
     for (name, instance) in &config.instances {
@@ -65,7 +66,8 @@ fn has_services(config: &Config) -> anyhow::Result<bool> {
 /// Runs `systemctl VERB keepalived`.
 pub(super) async fn systemctl(verb: &str) -> anyhow::Result<()> {
     let output = output_of(verb).await?;
-    let (errors, status) = (String::from_utf8_lossy(&output.stderr), output.status.to_string());
+    let errors = String::from_utf8_lossy(&output.stderr);
+    let status = output.status.to_string();
     let why = errors.lines().last().unwrap_or(&status);
     ensure!(output.status.success(), "`systemctl {verb} {NAME}` failed: {why:.200}");
     Ok(())

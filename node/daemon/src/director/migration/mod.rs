@@ -56,7 +56,8 @@ struct MigrationThread {
 
 /// Runs until the daemon stops.
 pub(crate) async fn run(inputs: Inputs) {
-    let (node, mut states) = (inputs.raft.node(), inputs.state.clone());
+    let node = inputs.raft.node();
+    let mut states = inputs.state.clone();
     let mut thread = MigrationThread { inputs, stop: None, pid: None };
     // Until then, the state may be any earlier state, replayed from the log.
     while !states.borrow_and_update().has_start(node, thread.inputs.incarnation) {
@@ -111,8 +112,9 @@ impl MigrationThread {
             let part = switch(state).map(|switch| (switch.index, is_disabling(switch)));
             (state.migration_phase().map(discriminant), part)
         };
-        let (node, began, addresses) =
-            (self.inputs.raft.node(), Instant::now(), Addresses::open()?);
+        let node = self.inputs.raft.node();
+        let began = Instant::now();
+        let addresses = Addresses::open()?;
         let macvlans = Macvlans::new(addresses.handle().clone());
         let may_give_up = switch(first).is_some();
         let mut has_begun_stop = !may_give_up && self.stop.is_some();

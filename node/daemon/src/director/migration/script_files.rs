@@ -18,7 +18,8 @@ const SERVICE_MANAGERS: [&str; 3] = ["service", "invoke-rc.d", "systemctl"];
 pub(super) fn text_of(line: &str) -> String {
     let mut paths =
         Vec::from_iter(shell::programs(line).filter_map(|name| script::find(name).ok()));
-    let (mut all, mut read) = (line.to_owned(), BTreeSet::new());
+    let mut all = line.to_owned();
+    let mut read = BTreeSet::new();
     while let Some(path) = paths.pop().filter(|_| read.len() < FILES_MAX) {
         if !SERVICE_MANAGERS.iter().any(|name| path.ends_with(name))
             && fs::metadata(&path)

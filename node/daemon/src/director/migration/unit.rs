@@ -56,7 +56,8 @@ fn read_process(pid: u32, group: Option<&str>, sockets: &BTreeSet<PathBuf>) -> O
     let (name, fields) = stat.split_once('(')?.1.rsplit_once(')')?;
     let mut fields = fields.split_whitespace();
     fields.next().filter(|state| *state != "Z")?;
-    let (parent, session) = (fields.next()?.parse().ok()?, fields.nth(1)?.parse().ok()?);
+    let parent = fields.next()?.parse().ok()?;
+    let session = fields.nth(1)?.parse().ok()?;
     let started = fields.nth(15)?.parse().ok()?;
     let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
     let mut groups = groups.lines().filter_map(|line| line.splitn(3, ':').nth(2));

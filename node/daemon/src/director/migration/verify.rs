@@ -65,7 +65,8 @@ impl MigrationThread {
         let node = self.inputs.raft.node();
         let masks = self.inputs.state.borrow().verification_of(node).is_some_and(|own| own.masks);
         let cluster = self.inputs.state.borrow().cluster.clone();
-        let (stop, progress) = (self.stop.take(), watch::Sender::new(Masking::Running));
+        let stop = self.stop.take();
+        let progress = watch::Sender::new(Masking::Running);
         let mask = async {
             if let Some(stop) = stop {
                 // Whatever its result is, it must not come after the mask.
@@ -84,8 +85,10 @@ impl MigrationThread {
     }
 
     async fn run_rounds(&self, masking: watch::Receiver<Masking>) {
-        let (node, began) = (self.inputs.raft.node(), Instant::now());
-        let (mut verifier, mut states) = (Verifier::default(), self.inputs.state.clone());
+        let node = self.inputs.raft.node();
+        let began = Instant::now();
+        let mut verifier = Verifier::default();
+        let mut states = self.inputs.state.clone();
         loop {
             let state = states.borrow_and_update().clone();
             if !state.is_verifying_switch() {
@@ -96,7 +99,8 @@ impl MigrationThread {
             // Read first, so that the last round begins after the whole unit has stopped.
             let masking = masking.borrow().clone();
             let closed_ports = closed(&ports, &connects).await;
-            let (report, held) = (self.inputs.report.borrow().clone(), state.held_by(node));
+            let report = self.inputs.report.borrow().clone();
+            let held = state.held_by(node);
             // A holder's conditions as a standby for other instances say nothing about its ports.
             let own = report.conditions.iter().filter(|(instance, _)| {
                 held.is_empty()

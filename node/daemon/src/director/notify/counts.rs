@@ -59,7 +59,8 @@ pub(super) fn count(tallies: &mut Tallies, transition: &Transition) {
             transition.state
     {
         let tally = tallies.entry(transition.name.clone()).or_default();
-        let (was, is) = (tally.state == Some(State::Master), state == State::Master);
+        let was = tally.state == Some(State::Master);
+        let is = state == State::Master;
         tally.became_master += u64::from(is && !was);
         tally.released_master += u64::from(was && !is);
         tally.state = Some(state);

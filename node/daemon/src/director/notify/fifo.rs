@@ -94,7 +94,8 @@ pub(super) struct Settings {
 impl Settings {
     /// Returns `None` if this pipe is not configured.
     pub(super) fn new(which: PipeKind, alerts: &Alerts) -> Option<Self> {
-        let (vrrp, lvs) = (&alerts.vrrp_notify_fifo, &alerts.lvs_notify_fifo);
+        let vrrp = &alerts.vrrp_notify_fifo;
+        let lvs = &alerts.lvs_notify_fifo;
         let is_same_path = vrrp.is_some() && vrrp == lvs;
         let (path, script) = match which {
             PipeKind::All => (&alerts.notify_fifo, &alerts.notify_fifo_script),

@@ -175,7 +175,8 @@ impl NotifyThread {
     async fn watch(&mut self) {
         self.update().await;
         let mut heard = true;
-        let (mut reported, mut killed) = (BTreeMap::new(), BTreeMap::new());
+        let mut reported = BTreeMap::new();
+        let mut killed = BTreeMap::new();
         while !self.is_over() {
             if std::mem::replace(&mut reported, self.sinks.failed_hooks()) != reported {
                 self.inputs.report.send(Fact::Hooks(reported.clone()));
@@ -266,7 +267,8 @@ impl NotifyThread {
 
     /// Goes by the leases' deadlines, which are right even before the lease thread has closed them.
     fn retry_hooks(&mut self) {
-        let (state, open) = (self.inputs.state.borrow().clone(), self.inputs.open.borrow().clone());
+        let state = self.inputs.state.borrow().clone();
+        let open = self.inputs.open.borrow().clone();
         self.sinks.retry_hooks(|key| {
             let Key::Instance(name) = key else { return false };
             let lease = group_of(&state, &self.inputs.name, name).and_then(|group| open.get(group));
@@ -320,7 +322,8 @@ impl NotifyThread {
             let held = |epoch: &Epoch| Held { epoch: *epoch, cause: cause().unwrap_or_default() };
             self.epochs.get(group).map(held)
         };
-        let (name, (old_report, old_epochs)) = (&self.inputs.name, &self.notified);
+        let name = &self.inputs.name;
+        let (old_report, old_epochs) = &self.notified;
         let is_move =
             Arc::ptr_eq(&before, &self.config) && report == *old_report && state.shares.is_empty();
         let moved =
@@ -355,7 +358,8 @@ impl NotifyThread {
 
     /// Follows the configuration, and the instances that are left to another router.
     async fn update_sinks(&mut self, before: &Arc<Config>) {
-        let (is_new, leaves) = (!Arc::ptr_eq(before, &self.config), self.notifier.has_left_all());
+        let is_new = !Arc::ptr_eq(before, &self.config);
+        let leaves = self.notifier.has_left_all();
         let left_before = std::mem::replace(&mut self.sinks.leaves_pipes, leaves);
         if is_new {
             self.sinks.reconcile(&self.config, before).await;

@@ -47,7 +47,8 @@ impl<T> Queue<T> {
         self.changed.notify_one();
         // Log at growing intervals, so that a flood of entries does not flood the log too.
         if full && dropped.is_power_of_two() {
-            let (what, capacity) = (self.what, self.capacity);
+            let what = self.what;
+            let capacity = self.capacity;
             tracing::warn!(
                 dropped,
                 "the {what} queue is full ({capacity} entries); dropping the oldest"

@@ -119,8 +119,9 @@ impl Scripts {
                 Ok(mut job) => {
                     job.argv.extend(arguments.iter().cloned());
                     let takeover = is_retried.then(|| self.retries.begin(&notification.key));
-                    let (line, state, is_repeated) =
-                        (notification.line.clone(), notification.state, false);
+                    let line = notification.line.clone();
+                    let state = notification.state;
+                    let is_repeated = false;
                     self.plan(
                         &notification.key,
                         Planned { setting, line, state, is_repeated, job, takeover, mastership },
@@ -252,7 +253,8 @@ impl Scripts {
                 && let Some(master) = self.masters.get_mut(&key)
                 && planned.mastership == Some(master.number)
             {
-                let (setting, limit) = (planned.setting, planned.job.timeout.as_secs_f64());
+                let setting = planned.setting;
+                let limit = planned.job.timeout.as_secs_f64();
                 master.killed.get_or_insert(format!("{setting} was killed after {limit} s"));
             }
         }

@@ -89,7 +89,8 @@ impl ServerChange {
         if !is_recorded || self.epoch == Epoch::default() {
             return;
         }
-        let (virtual_server, up) = (service.name(*protocol), *up);
+        let virtual_server = service.name(*protocol);
+        let up = *up;
         reporter.report(|node| match subject {
             Subject::VirtualServer => EventKind::VirtualServer { node, virtual_server, up },
             Subject::RealServer(address) => {

@@ -156,7 +156,8 @@ impl Sinks {
     /// Reconciles the sinks with the configuration, and forgets removed instances, groups and
     /// servers.
     pub(super) async fn reconcile(&mut self, config: &Arc<Config>, before: &Config) {
-        let (alerts, keys) = (&config.global.alerts, Arc::new(Keys::new(config, before)));
+        let alerts = &config.global.alerts;
+        let keys = Arc::new(Keys::new(config, before));
         self.states.retain(&keys);
         self.vrrp.reconcile(alerts, &keys, &mut self.tasks);
         self.lvs.reconcile(alerts, &keys, &mut self.tasks);

@@ -53,7 +53,8 @@ impl Change {
         let gone = now.is_none();
         let (notify, vips) =
             now.or_else(|| described(before, &transition, node)).unwrap_or_default();
-        let (cluster, node) = (state.cluster.clone(), node.to_owned());
+        let cluster = state.cluster.clone();
+        let node = node.to_owned();
         let is_retried = (transition.kind, transition.state) == (Kind::Instance, State::Master)
             && state
                 .config
@@ -88,7 +89,8 @@ impl Change {
 
     /// The scripts to run: first the script for the new state, then the generic `notify` script.
     fn scripts(&self) -> Vec<Call> {
-        let (notify, transition) = (&self.notify, &self.transition);
+        let notify = &self.notify;
+        let transition = &self.transition;
         let own = match transition.state {
             State::Master => Some(("notify_master", &notify.notify_master)),
             State::Backup => Some(("notify_backup", &notify.notify_backup)),
@@ -107,8 +109,10 @@ impl Change {
         });
         let every = notify.notify.clone().filter(|_| is_state(transition.state));
         let every = every.map(|script| {
-            let (kind, state) = (transition.kind.keyword(), transition.state.keyword());
-            let (name, priority) = (transition.name.clone(), transition.priority.to_string());
+            let kind = transition.kind.keyword();
+            let state = transition.state.keyword();
+            let name = transition.name.clone();
+            let priority = transition.priority.to_string();
             let arguments = vec![kind.to_owned(), name, state.to_owned(), priority];
             Call { setting: "notify", script, arguments, is_retried: false }
         });

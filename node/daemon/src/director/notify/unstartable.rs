@@ -40,15 +40,17 @@ impl FailedStarts {
 }
 
 pub(super) fn spawn(inputs: &Inputs) -> FailedStarts {
-    let (name, mut state, report) =
-        (inputs.name.clone(), inputs.state.clone(), inputs.report.clone());
+    let name = inputs.name.clone();
+    let mut state = inputs.state.clone();
+    let report = inputs.report.clone();
     let failed_starts = FailedStarts::default();
     let mut failures = failed_starts.0.subscribe();
     tokio::spawn(async move {
         loop {
             let config = state.borrow_and_update().config.clone();
-            let (checked, name, failed) =
-                (config.clone(), name.clone(), failures.borrow_and_update().clone());
+            let checked = config.clone();
+            let name = name.clone();
+            let failed = failures.borrow_and_update().clone();
             let found = tokio::task::spawn_blocking(move || check(&checked, &name, &failed)).await;
             let found = found.unwrap_or_default();
             report.send(Fact::UnstartableScripts(found.clone()));

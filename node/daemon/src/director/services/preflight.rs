@@ -50,7 +50,8 @@ pub(crate) async fn probe(
 pub(crate) fn failures(config: Config) -> BTreeMap<String, String> {
     let groups = Arc::new(config.instances.keys().cloned().zip((1..).map(GroupId)).collect());
     let state = State { config: Arc::new(config), groups, ..State::default() };
-    let (mut probes, mut forwarding) = (ServiceProbes::default(), Forwarding::default());
+    let mut probes = ServiceProbes::default();
+    let mut forwarding = Forwarding::default();
     probes.handle_state(&state);
     forwarding.poll(&state);
     let failed: BTreeMap<_, _> = probes.groups().collect();

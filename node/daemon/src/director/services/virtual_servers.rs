@@ -133,7 +133,8 @@ impl VirtualServers {
         (desired, health): &Facts,
         (before, health_before): &Facts,
     ) -> bool {
-        let (state, old) = (&desired.state, &before.state);
+        let state = &desired.state;
+        let old = &before.state;
         let mut names = BTreeSet::new();
         let only_real_servers =
             state.config.virtual_servers.since(&old.config.virtual_servers).all(|change| {

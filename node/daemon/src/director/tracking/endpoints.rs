@@ -98,7 +98,8 @@ impl Endpoints {
             let same = known.filter(|known| known.settings.url_of(director) == url);
             let results = same.map(|same| same.results.clone()).unwrap_or_default();
             self.tasks += 1;
-            let (task, interval) = (self.tasks, Duration::from_millis(settings.interval_ms.into()));
+            let task = self.tasks;
+            let interval = Duration::from_millis(settings.interval_ms.into());
             let probe = Probe::new(settings, director, &self.sources);
             let probes = repeat(name.clone(), task, probe, interval, sender.clone());
             let _alive = Alive(tokio::spawn(probes).abort_handle());
@@ -118,7 +119,8 @@ impl Endpoints {
         else {
             return false;
         };
-        let (results, TrackEndpoint { rise, fall, .. }) = (&mut running.results, &running.settings);
+        let results = &mut running.results;
+        let TrackEndpoint { rise, fall, .. } = &running.settings;
         let kind = if failure.is_some() { ResultKind::Failed } else { ResultKind::Passed };
         results.last.record(kind, failure.as_deref().unwrap_or_default(), Some(took), unix_ms());
         let has_new_state = results.passes.handle_result(failure.is_none(), *rise, *fall);

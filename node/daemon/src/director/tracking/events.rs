@@ -118,11 +118,13 @@ fn parse(message: &[u8]) -> Option<Event> {
         let bytes = message.get(at..at + 4)?;
         bytes.try_into().ok().map(u32::from_ne_bytes)
     };
-    let (pid, tgid) = (word(KIND)?, word(KIND + 4)?);
+    let pid = word(KIND)?;
+    let tgid = word(KIND + 4)?;
     match word(HEADERS)? {
         // FORK: parent pid and tgid, child pid and tgid.
         0x1 => {
-            let (child, group) = (word(KIND + 8)?, word(KIND + 12)?);
+            let child = word(KIND + 8)?;
+            let group = word(KIND + 12)?;
             (child == group).then_some(Event::Forked { parent: tgid })
         }
         // EXEC and COMM. Only the main thread's name is the process's name.

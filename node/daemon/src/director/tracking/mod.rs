@@ -396,7 +396,8 @@ impl Tracker {
         self.verdicts.clone_from(&verdicts);
         let is_complete =
             self.facts.are_complete(&self.tracked) && !self.scripts.is_any_undecided();
-        let (revision, awaited) = (self.revision, self.awaited);
+        let revision = self.revision;
+        let awaited = self.awaited;
         let mut results = self.steadiness.update(&self.config, &self.facts, boot_now());
         results.extend(self.scripts.results());
         report.send(Fact::Items(results));

@@ -17,7 +17,8 @@ use crate::support::script::{Ended, split};
 
 /// Adds the numbers of new and changed files to `facts`. A file that is not read in time has none.
 pub(crate) async fn read_files(before: &Config, after: &Config, director: &str, facts: &mut Facts) {
-    let (tracked, mut changed) = (tracked_items(after, director).files, after.files.clone());
+    let tracked = tracked_items(after, director).files;
+    let mut changed = after.files.clone();
     changed.retain(|name, file| {
         let is_same = before.files.get(name).is_some_and(|old| old.file == file.file);
         tracked.contains_key(name) && !(is_same && facts.files.contains_key(name))
@@ -54,7 +55,9 @@ pub(crate) async fn probe(
     sources: &Sources,
 ) -> Facts {
     let tracked = tracked_items(after, director);
-    let (mut runs, mut requests, mut counts) = (Vec::new(), Vec::new(), Vec::new());
+    let mut runs = Vec::new();
+    let mut requests = Vec::new();
+    let mut counts = Vec::new();
     for name in tracked.scripts.keys() {
         let job = |config: &Config| Some(scripts::job(config.scripts.get(name)?, config, director));
         if !has_result(&facts.scripts, name) || job(before) != job(after) {

@@ -36,7 +36,8 @@ pub(super) async fn watch(task: u64, names: Names, sender: mpsc::Sender<Observed
     let mut ended = BTreeSet::new();
     loop {
         let begun = Instant::now();
-        let (all, without) = (names.clone(), std::mem::take(&mut ended));
+        let all = names.clone();
+        let without = std::mem::take(&mut ended);
         // Reading the command line of a process that hangs in the kernel may hang too.
         let scanned = tokio::task::spawn_blocking(move || scan(&all, &without)).await;
         let Ok((counts, pids)) = scanned else { return };

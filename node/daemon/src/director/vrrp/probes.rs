@@ -27,7 +27,8 @@ pub(super) struct Round {
 
 impl VrrpThread {
     pub(super) fn start_probes(&mut self) {
-        let (config, begun) = (self.inputs.state.borrow().config.clone(), boot_now());
+        let config = self.inputs.state.borrow().config.clone();
+        let begun = boot_now();
         let mut links: BTreeMap<String, BTreeMap<IpAddr, String>> = BTreeMap::new();
         for name in self.routers.due_for_probe(begun) {
             // In a cloud, the provider answers for the address.
@@ -38,7 +39,8 @@ impl VrrpThread {
                 links.entry(interface).or_default().insert(vip.address, name.to_owned());
             }
         }
-        let (pace, open) = (self.inputs.pace.clone(), self.inputs.open.clone());
+        let pace = self.inputs.pace.clone();
+        let open = self.inputs.open.clone();
         let director = self.inputs.name.clone();
         let leaves_any = self.routers.all().iter().any(super::routers::Instance::is_left);
         self.probes.spawn_blocking(move || {

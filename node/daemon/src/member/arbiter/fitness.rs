@@ -168,7 +168,8 @@ async fn claim_deleted(arbiter: &Arc<dyn Arbiter>, spare: NodeId) -> Result<(), 
 async fn race(arbiter: &Arc<dyn Arbiter>, spare: NodeId) -> Result<(), Fault> {
     let claim = |node| answer(arbiter.claim(spare, node));
     let (first, second) = join(claim(FIRST), claim(SECOND)).await;
-    let (first, second) = (first?, second?);
+    let first = first?;
+    let second = second?;
     let won = Record::WonBy(if first == Record::WonBy(FIRST) { FIRST } else { SECOND });
     let why = "two claims at once did not get the same winner";
     require(first, won, why).and(require(second, won, why))

@@ -23,7 +23,8 @@ impl OnRuntime {
     ) -> Call<'_, T> {
         Box::pin(async move {
             // Dropping the set cancels the call.
-            let (mut task, driver) = (JoinSet::new(), self.driver.clone());
+            let mut task = JoinSet::new();
+            let driver = self.driver.clone();
             task.spawn_on(async move { call(&driver).await }, &self.runtime);
             let result = task.join_next().await.and_then(Result::ok);
             result.unwrap_or_else(|| Err("the daemon is stopping".to_owned()))

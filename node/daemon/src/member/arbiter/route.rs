@@ -43,7 +43,8 @@ pub async fn check(
         }
     };
     let Some(host) = host else { return Ok(Checked::Unknown) };
-    let (own, mut names) = (own_addresses(), BTreeMap::new());
+    let own = own_addresses();
+    let mut names = BTreeMap::new();
     let resolved = join_all(directors.iter().map(|(_, address)| resolve(address.as_str()))).await;
     for ((name, _), addresses) in directors.iter().zip(resolved) {
         names.extend(addresses.into_iter().map(|address| (address, name.clone())));

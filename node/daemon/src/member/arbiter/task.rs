@@ -43,7 +43,8 @@ pub(crate) struct Inputs {
 /// Starts the spare vote's task on the current runtime, and the thread if there is a cluster file.
 pub(crate) fn spawn(inputs: Inputs, file: Option<(PathBuf, Settings)>) -> anyhow::Result<()> {
     let (configured, mut receiver) = watch::channel(None);
-    let (raft, report) = (inputs.raft.clone(), inputs.report.clone());
+    let raft = inputs.raft.clone();
+    let report = inputs.report.clone();
     tokio::spawn(async move {
         // Before the first choice, the task would give up the spare for lack of an arbiter.
         let _ = receiver.changed().await;
@@ -108,7 +109,8 @@ impl Task {
                 true => self.publish(Some(arbiter.clone()), approval.condition()),
                 false => self.publish(None, membership.usage.condition()),
             }
-            let (is_due, has_passed) = (is_used && !approval.is_unfit(), approval.has_passed());
+            let is_due = is_used && !approval.is_unfit();
+            let has_passed = approval.has_passed();
             let is_dependent = is_due
                 && approval.condition().is_some_and(|found| found.code == Code::ArbiterUnfit);
             let races = test.races();

@@ -123,7 +123,8 @@ impl Delivery {
 
     /// Looks the servers up ahead of need, since the resolver may be behind a VIP.
     pub(crate) async fn keep_resolved(self) {
-        let (mut changes, mut retries) = (self.settings.subscribe(), 0_u32);
+        let mut changes = self.settings.subscribe();
+        let mut retries = 0_u32;
         loop {
             let settings = changes.borrow_and_update().clone();
             let are_known = self.resolve_servers(&settings).await;

@@ -123,7 +123,8 @@ impl Relay {
 
     /// The lines of the next reply, without its code, whose first digit must be `expected`.
     async fn reply(&mut self, expected: u16) -> anyhow::Result<Vec<String>> {
-        let (mut rest, mut lines) = ((&mut self.stream).take(REPLY_BYTES_MAX), Vec::new());
+        let mut rest = (&mut self.stream).take(REPLY_BYTES_MAX);
+        let mut lines = Vec::new();
         let code = loop {
             let mut line = Vec::new();
             rest.read_until(b'\n', &mut line).await?;

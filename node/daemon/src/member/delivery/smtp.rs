@@ -118,7 +118,8 @@ impl Mail {
         if accepted.is_empty() && self.reached.is_empty() {
             return Err(error);
         }
-        let (is_final, why) = (error.is::<Refused>(), format!("{names}: {error:#}"));
+        let is_final = error.is::<Refused>();
+        let why = format!("{names}: {error:#}");
         Err(PartlySent { reached: accepted, is_final, why }.into())
     }
 }
@@ -188,7 +189,8 @@ impl Delivery {
             (None, IpAddr::V4(address)) => ClientId::Ipv4(address),
             (None, IpAddr::V6(address)) => ClientId::Ipv6(address),
         };
-        let (mut relay, mode) = (Relay::over(stream), settings.smtp_encryption());
+        let mut relay = Relay::over(stream);
+        let mode = settings.smtp_encryption();
         if mode == Some(SmtpTls::Implicit) {
             relay = relay.encrypt(&self.client, host).await?;
         }

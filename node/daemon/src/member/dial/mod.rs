@@ -40,8 +40,8 @@ impl Dialer {
         address: &str,
         limit: Duration,
     ) -> anyhow::Result<Channel> {
-        let (endpoint, spares) =
-            (self.identity.endpoint(node, address)?, self.identity.spare_addresses(node));
+        let endpoint = self.identity.endpoint(node, address)?;
+        let spares = self.identity.spare_addresses(node);
         open(endpoint, spares, self.routing(), limit).await
     }
 
@@ -80,7 +80,8 @@ impl Channels for Dialer {
         // would apply the timeout to the TLS handshake too. The connector therefore enforces the
         // timeout itself.
         let limit = endpoint.get_connect_timeout().unwrap_or(ESTABLISHED_WITHIN);
-        let (identity, routing) = (self.identity.clone(), self.routing());
+        let identity = self.identity.clone();
+        let routing = self.routing();
         let connector = service_fn(move |uri| {
             dial(routing.clone(), uri, identity.spare_addresses(node), limit)
         });

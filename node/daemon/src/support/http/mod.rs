@@ -107,7 +107,8 @@ impl Client {
 
     /// Falls back on the last known addresses.
     pub(crate) async fn resolve(&self, host: &str, port: u16) -> anyhow::Result<Vec<SocketAddr>> {
-        let (server, known) = ((host.to_owned(), port), self.known.clone());
+        let server = (host.to_owned(), port);
+        let known = self.known.clone();
         let last = known.borrow().get(&server).cloned();
         // An answer that comes too late for this request serves the next.
         let lookup = tokio::spawn(async move {

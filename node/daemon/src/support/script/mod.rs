@@ -416,7 +416,9 @@ fn resolve(job: &Job) -> Result<(PathBuf, Account, Gid), StartError> {
 /// Spawns the program. Every step may block: name services, file servers, the fork.
 fn start(job: &Job, reads_stdout: bool) -> Result<Program, StartError> {
     let (path, user, gid) = resolve(job)?;
-    let (name, arguments, uid) = (&job.argv[0], &job.argv[1..], user.uid);
+    let name = &job.argv[0];
+    let arguments = &job.argv[1..];
+    let uid = user.uid;
     let mut command = Command::new(&path);
     command.arg0(OsString::from(name)).args(arguments);
     command.env_clear().env("PATH", PATH).envs(job.env.iter().map(|(key, value)| (key, value)));

@@ -22,7 +22,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 static WORKING: Mutex<()> = Mutex::new(());
 
 pub(super) fn take() -> anyhow::Result<()> {
-    let (name, until) = (SocketAddr::from_abstract_name(NAME)?, Instant::now() + TIMEOUT);
+    let name = SocketAddr::from_abstract_name(NAME)?;
+    let until = Instant::now() + TIMEOUT;
     let mut request = None;
     let socket = loop {
         match UnixListener::bind_addr(&name) {

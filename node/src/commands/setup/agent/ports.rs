@@ -53,7 +53,8 @@ impl Listener {
 }
 
 async fn echo(socket: UdpSocket) -> io::Result<()> {
-    let (socket, mut buffer) = (tokio::net::UdpSocket::from_std(socket)?, [0; GREETING.len()]);
+    let socket = tokio::net::UdpSocket::from_std(socket)?;
+    let mut buffer = [0; GREETING.len()];
     loop {
         let (length, sender) = socket.recv_from(&mut buffer).await?;
         if buffer[..length] == *GREETING {

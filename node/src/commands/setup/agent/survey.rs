@@ -104,7 +104,8 @@ fn unit(
 fn witnesses() -> anyhow::Result<BTreeMap<String, UnitFacts>> {
     let mut all = BTreeMap::new();
     for name in units::witness_folders() {
-        let (file, data_dir) = (units::witness_file_of(&name), units::witness_data_dir(&name));
+        let file = units::witness_file_of(&name);
+        let data_dir = units::witness_data_dir(&name);
         match unit(&format!("leasehold-witness@{name}"), &file, None, &data_dir) {
             Ok(facts) => drop(all.insert(name, facts)),
             Err(error) if units::is_witness(&name) => return Err(error),

@@ -41,7 +41,8 @@ pub(super) fn probe(director: &str, config: Config) -> anyhow::Result<Vec<(IpAdd
 
 /// The virtual routers that advertise on these interfaces.
 pub(super) async fn advertised_vrids(interfaces: BTreeSet<&str>) -> anyhow::Result<BTreeSet<u8>> {
-    let (mut receiver, mut vrids) = (Receiver::open()?, BTreeSet::new());
+    let mut receiver = Receiver::open()?;
+    let mut vrids = BTreeSet::new();
     for interface in interfaces {
         for group in [wire::GROUP4.into(), wire::GROUP6.into()] {
             // A link may lack multicast, or IPv6.

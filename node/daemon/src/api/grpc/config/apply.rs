@@ -99,7 +99,8 @@ impl ConfigService {
             self.forwarder.confirmed_leader(Leaders::OnlyDirectors, LOCAL_HISTORY_HINT).await?
         };
         if let Some(leader) = leader {
-            let (request, config) = (change.to_request(), change.config.as_deref());
+            let request = change.to_request();
+            let config = change.config.as_deref();
             return self.forwarder.forward_apply(leader, &request, config).await;
         }
         let changed_settings = change.settings().changes_since(self.settings());

@@ -117,8 +117,10 @@ impl ConfigService {
             return self.complete(answer, base.applied, &outcome, awaited).await.map(Some);
         }
         let _leading = self.lead_for_effects(&base.config, &config);
-        let (awaited, before) = (Awaited::of(&base.config, &config), base.clone());
-        let (raft, (sender, receiver)) = (self.raft.clone(), oneshot::channel());
+        let awaited = Awaited::of(&base.config, &config);
+        let before = base.clone();
+        let raft = self.raft.clone();
+        let (sender, receiver) = oneshot::channel();
         // A separate task, so that the cleanup runs even if the caller disconnects.
         tokio::spawn(async move {
             let note = Note { author, message, bytes: 0 };
@@ -159,7 +161,8 @@ impl ConfigService {
     /// Checks disk space, then computes the warnings and the summary from the state before the
     /// change.
     pub(super) fn prepare_response(&self, config: &Config) -> Result<ApplyResponse, Status> {
-        let (state, reports) = (self.state(), self.view.governor.reports());
+        let state = self.state();
+        let reports = self.view.governor.reports();
         let report = |node| reports.get(node).map(|report| &report.content);
         if let Some(why) = disk_space::refuse(&state, report) {
             return Err(Status::resource_exhausted(why));

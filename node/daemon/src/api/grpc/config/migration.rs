@@ -108,7 +108,8 @@ impl ConfigService {
             let found = timeout(limit, self.inspect_member(state, *node, request)).await;
             (*node, found.unwrap_or_else(|_| Err(anyhow!("it did not answer in time"))))
         });
-        let (mut inspections, mut unreachable) = (Inspections::new(), BTreeMap::new());
+        let mut inspections = Inspections::new();
+        let mut unreachable = BTreeMap::new();
         for (node, found) in join_all(calls).await {
             match found {
                 Ok(found) => inspections.extend(found.map(|found| (node, found))),

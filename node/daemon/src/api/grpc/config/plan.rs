@@ -52,7 +52,8 @@ impl ConfigService {
     async fn dry_run(&self, config: Config, if_revision: Option<Revision>, tries: bool) -> Attempt {
         let Some(term) = self.raft.leadership().borrow().own_term() else { return Ok(None) };
         wait_for_reports(&self.view).await;
-        let (mut warnings, before) = (self.warnings(&config), self.state());
+        let mut warnings = self.warnings(&config);
+        let before = self.state();
         if !tries {
             warnings.extend(forwarding::warn(&before.config, &config, &self.view.name));
         }
@@ -134,7 +135,8 @@ impl ConfigService {
 
     async fn wait_for_tracking(&self, revision: Revision) {
         let is_pending = || {
-            let (state, reports) = (self.state(), self.view.governor.reports());
+            let state = self.state();
+            let reports = self.view.governor.reports();
             let tracked = |node: &NodeId| reports.get(*node)?.content.tracked;
             state.members.keys().filter_map(tracked).any(|tracked| tracked < revision)
         };

@@ -56,13 +56,15 @@ impl ConfigService {
         state: &State,
         config: &Config,
     ) -> Result<(AllFindings, Vec<String>), Status> {
-        let (mut all, mut warnings) = (AllFindings::new(), Vec::new());
+        let mut all = AllFindings::new();
+        let mut warnings = Vec::new();
         let changes = config.changes_since(&state.config);
         // A rehearsal serves nothing, and must run no script that is not allowed.
         if changes.is_empty() || state.is_rehearsing() {
             return Ok((all, warnings));
         }
-        let (changes, mut calls) = (&json(&changes)?, Vec::new());
+        let changes = &json(&changes)?;
+        let mut calls = Vec::new();
         for (&node, member) in state.members.iter().filter(|(_, own)| own.role == Role::Director) {
             calls.push(async move {
                 let found = match node == self.view.node {

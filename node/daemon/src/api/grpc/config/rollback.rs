@@ -73,7 +73,8 @@ impl ConfigService {
 
     /// Rolls an unconfirmed change back before its time is up.
     async fn revert_now(&self, restored: &Config, revert: Command) -> Attempt {
-        let (answer, before) = (self.prepare_response(restored)?, self.state());
+        let answer = self.prepare_response(restored)?;
+        let before = self.state();
         let _leading = self.lead_for_effects(&before.config, restored);
         let proposed = self.raft.propose(revert).await;
         if proposed.as_ref().is_ok_and(|proposed| proposed.outcome == Outcome::Stale) {

@@ -70,7 +70,8 @@ impl ConfigService {
         if needs_ipvs || config.instances.values().any(|instance| instance.shared) {
             wait_for_reports(&self.view).await;
         }
-        let (state, reports) = (self.state(), self.view.governor.reports());
+        let state = self.state();
+        let reports = self.view.governor.reports();
         let report = |node| reports.get(node).map(|report| &report.content);
         let by_kernel = needs_ipvs.then(|| backends::refuse(config, &state, &reports)).flatten();
         by_kernel.or_else(|| interfaces::refuse_shared(config, &state, report))

@@ -93,7 +93,8 @@ impl Watcher {
     /// Ends when the client has gone, or the runtime is shutting down.
     async fn run(mut self) -> Option<()> {
         loop {
-            let (state, sent) = (Arc::clone(&self.state.borrow_and_update()), self.sent);
+            let state = Arc::clone(&self.state.borrow_and_update());
+            let sent = self.sent;
             match tokio::task::spawn_blocking(move || next(&state, sent)).await.ok()? {
                 Some((revision, event)) => {
                     self.sender.send(Ok(event)).await.ok()?;

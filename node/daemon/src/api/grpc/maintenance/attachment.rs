@@ -11,7 +11,8 @@ use crate::api::grpc::wait::{COMPLETION_TIMEOUT, POLL_INTERVAL, wait_for_state};
 impl ControlService {
     /// Fails if the provider takes too long, or if one of the groups moves on meanwhile.
     pub(super) async fn wait_for_attachments(&self, groups: &[GroupId]) -> Result<(), Status> {
-        let (before, until) = (self.state(), tokio::time::Instant::now() + COMPLETION_TIMEOUT);
+        let before = self.state();
+        let until = tokio::time::Instant::now() + COMPLETION_TIMEOUT;
         for (name, group, instance, _) in before.instances() {
             if instance.cloud.is_none() || !groups.contains(&group) {
                 continue;

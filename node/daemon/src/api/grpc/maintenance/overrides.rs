@@ -45,7 +45,8 @@ impl ControlService {
         let (command, message) = to_command(&request, &state)?;
         if let Command::Override { real_server, word } = &command {
             let is_failed = self.failed_on_holders(&state, real_server);
-            let (config, overrides) = (&state.config, &state.overrides);
+            let config = &state.config;
+            let overrides = &state.overrides;
             refuse_if(outage_by_override(config, overrides, (real_server, *word), is_failed))?;
         }
         self.commit_override(&request.author, command, message).await
@@ -58,7 +59,8 @@ impl ControlService {
         state: &State,
         name: &RealName,
     ) -> impl Fn(&VirtualServer, &RealServer) -> bool {
-        let (index, reports) = (state.config.vip_index(), self.view.governor.reports());
+        let index = state.config.vip_index();
+        let reports = self.view.governor.reports();
         let server = state.config.virtual_servers.get(&name.server());
         let homes = server.into_iter().flat_map(|server| index.of_server(server));
         let homes: BTreeSet<_> = homes.filter_map(|(_, instance)| instance).collect();

@@ -10,7 +10,8 @@ use crate::api::propose::propose_for;
 
 impl ControlService {
     pub(crate) async fn overrule_fork(&self, fork: &str, author: &str) -> Reply<Done> {
-        let (id, forks) = (ForkId::parse(fork), self.state().known_forks());
+        let id = ForkId::parse(fork);
+        let forks = self.state().known_forks();
         let verdict = forks.verdicts.iter().find(|verdict| verdict.id() == id);
         let Some((fork, verdict)) = id.zip(verdict) else {
             return Err(Status::failed_precondition(ForkId::describe_unknown(fork)));

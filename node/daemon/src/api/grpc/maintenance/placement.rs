@@ -30,7 +30,8 @@ impl ControlService {
                 return self.forward_move(leader, request, &message).await;
             }
             let state = self.state();
-            let (group, node) = (movable(&state, instance)?, find_node(&state, to)?);
+            let group = movable(&state, instance)?;
+            let node = find_node(&state, to)?;
             wait_for_reports(&self.view).await;
             let can_hold = |_| self.view.can_hold(instance, node);
             if let Some(leader) = self.check_as_leader(can_hold).await? {
@@ -81,7 +82,8 @@ impl ControlService {
 
     /// A holder whose lease was revoked after the entry at `index` still serves until its deadline.
     async fn wait_for_revocations(&self, index: u64) -> Result<(), Status> {
-        let (state, mut liveness) = (self.state(), self.raft.liveness());
+        let state = self.state();
+        let mut liveness = self.raft.liveness();
         let cleared = liveness.wait_for(|now| !state.revokes_lease_after(now.cleared.max(index)));
         match tokio::time::timeout(COMPLETION_TIMEOUT, cleared).await {
             Ok(Ok(_)) => Ok(()),

@@ -30,7 +30,8 @@ impl ControlService {
 
     async fn has_vote_arrived(&self) -> bool {
         // This member's own state counts too, because an older leader reports no moves.
-        let (state, limit) = (self.state(), self.raft.reply_limit());
+        let state = self.state();
+        let limit = self.raft.reply_limit();
         !(share_a_vote(&state) && is_vote_moving(&self.raft, &state))
             && self
                 .view

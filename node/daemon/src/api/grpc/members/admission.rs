@@ -165,7 +165,8 @@ impl AdmissionService {
 
     /// A founder must set the quorum before anyone joins. It records its start after that.
     async fn wait_for_start(&self) -> Result<(), Status> {
-        let (Settings { node, incarnation, .. }, mut state) = (&self.settings, self.raft.state());
+        let Settings { node, incarnation, .. } = &self.settings;
+        let mut state = self.raft.state();
         let started = state.wait_for(|state| state.has_start(*node, *incarnation));
         match tokio::time::timeout(START_TIMEOUT, started).await {
             Ok(Ok(_)) => Ok(()),

@@ -57,7 +57,8 @@ impl ControlService {
         author: &str,
     ) -> Reply<Done> {
         let given = request.token.parse().map_or(request.token, |token: Token| token.secret_hash());
-        let (state, id) = (self.state(), token_id(&given));
+        let state = self.state();
+        let id = token_id(&given);
         let Some(hash) = state.tokens.keys().find(|hash| token_id(hash) == id).cloned() else {
             return Err(Status::not_found(format!(
                 "no unused token has the id {id:?}; see `leasehold token list`"
@@ -102,7 +103,8 @@ impl ControlService {
     }
 
     pub(crate) fn credentials(&self) -> ListCredentialsResponse {
-        let (state, now) = (self.state(), unix_ms());
+        let state = self.state();
+        let now = unix_ms();
         let tokens = state.tokens.iter().map(|(hash, token)| Credential {
             id: token_id(hash).to_owned(),
             name: token.issuer.map(|node| state.name_of(node)).unwrap_or_default(),

@@ -23,13 +23,15 @@ impl AdmissionService {
         let _slot = self.permit()?;
         let (_, secret) = self.read_cluster_file().await?;
         let identity = &self.dialer.identity;
-        let (cluster, ca) = (identity.cluster().to_owned(), identity.ca_fingerprint().to_string());
+        let cluster = identity.cluster().to_owned();
+        let ca = identity.ca_fingerprint().to_string();
         let state = HostState::Member(MemberIdentity { cluster, node: identity.node(), ca });
         reply_to_inquiry(&secret, inquiry, &self.settings.name, state)
     }
 
     pub(super) async fn admit_listed(&self, signed: &Signed) -> Result<JoinResponse, Status> {
-        let (_slot, identity) = (self.permit()?, &self.dialer.identity);
+        let _slot = self.permit()?;
+        let identity = &self.dialer.identity;
         identity.authority().map_err(refused)?;
         let (file, secret) = self.read_cluster_file().await?;
         let is_valid = |enrolment: &Enrolment| {
@@ -59,7 +61,8 @@ impl AdmissionService {
     /// The member that has the name of `new`. Fails if it must not be replaced, or if a member with
     /// another name has the address.
     async fn predecessor(&self, new: &ListedMember) -> Result<Option<NodeId>, Status> {
-        let (state, name) = (self.raft.state().borrow().clone(), &new.name);
+        let state = self.raft.state().borrow().clone();
+        let name = &new.name;
         let has_address = |old: &&Member| old.address == new.address && old.name != *name;
         if let Some(Member { name: old, address, .. }) = state.members.values().find(has_address) {
             return Err(refused(format!(

@@ -59,7 +59,8 @@ impl ControlService {
             return reply::change(leader.change_member(request).await, "status");
         }
         let change = request.change();
-        let (name, author) = (request.node.clone(), &request.author);
+        let name = request.node.clone();
+        let author = &request.author;
         let state = self.state();
         let node = find_node(&state, &name)?;
         let voted = state.members[&node].votes;

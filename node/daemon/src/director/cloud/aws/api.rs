@@ -117,7 +117,8 @@ impl Api {
         {
             return Ok(machine.clone());
         }
-        let (read_at, url) = (boot_now(), self.metadata_url("api/token"));
+        let read_at = boot_now();
+        let url = self.metadata_url("api/token");
         let request = Request::put(url)
             .header("x-aws-ec2-metadata-token-ttl-seconds", TOKEN_SECONDS)
             .header(header::CONTENT_LENGTH, 0)
@@ -145,7 +146,8 @@ impl Api {
         let fault =
             || Problem::new("the machine's role has no credentials", "let EC2 assume the role");
         let field = |key: &str| document[key].as_str().with_context(fault);
-        let (key, secret) = (field("AccessKeyId")?, field("SecretAccessKey")?);
+        let key = field("AccessKeyId")?;
+        let secret = field("SecretAccessKey")?;
         let session = Some(field("Token")?.to_owned());
         let credentials = Credentials::new(key, secret, session, None, "IMDSv2");
         Ok(self.role.insert(Role { credentials, region, domain }.into()).clone())

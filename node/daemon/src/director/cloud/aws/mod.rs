@@ -96,15 +96,16 @@ impl Aws {
     pub(super) async fn test(&mut self, vips_of_interface: &[IpAddr]) -> anyhow::Result<Outcome> {
         let machine = self.api.machine().await?;
         if self.settings.elastic_ip.is_none() {
-            let (id, reply) = (&machine.interface_id, self.describe_interface(&machine).await?);
+            let id = &machine.interface_id;
+            let reply = self.describe_interface(&machine).await?;
             // `AssignPrivateIpAddresses` has no dry run.
             if is_private(&self.settings) {
                 self.check_subnet(&machine).await?;
                 let assigned = private_addresses(parse(&reply)?.root());
                 return self.check_room(vips_of_interface, &machine, &assigned).await;
             }
-            let (why, remedy) =
-                (format!("{id} drops routed traffic"), "turn its source/destination check off");
+            let why = format!("{id} drops routed traffic");
+            let remedy = "turn its source/destination check off";
             ensure!(
                 api::find(&reply, "sourceDestCheck").as_deref() != Some("true"),
                 Problem::new(why, remedy)
@@ -117,7 +118,8 @@ impl Aws {
     }
 
     pub(super) async fn owners(&mut self) -> anyhow::Result<Owners> {
-        let (machine, mut owners) = (self.api.machine().await?, Owners::new());
+        let machine = self.api.machine().await?;
+        let mut owners = Owners::new();
         for (resource, place) in self.places(&machine).await? {
             let Some(place) = place else { continue };
             let names = match resource {
@@ -143,7 +145,8 @@ impl Aws {
 
     /// The interface of each resource. The requests set no page size, so AWS sends one page.
     async fn places(&mut self, own: &Machine) -> anyhow::Result<Vec<(Resource, Option<String>)>> {
-        let (tables, vips) = (&self.settings.route_tables, self.target.vips.clone());
+        let tables = &self.settings.route_tables;
+        let vips = self.target.vips.clone();
         let query = match &self.settings.elastic_ip {
             Some(id) => Query::new("DescribeAddresses").with("AllocationId.1", id),
             None if tables.is_empty() => Query::new("DescribeNetworkInterfaces")
@@ -157,7 +160,8 @@ impl Aws {
             true => api::find(&self.describe_interface(own).await?, "subnetId"),
             false => None,
         };
-        let (document, mut places) = (parse(&reply)?, Vec::new());
+        let document = parse(&reply)?;
+        let mut places = Vec::new();
         let root = document.root_element();
         let resources = match is_private(&self.settings) {
             true => vips.iter().map(|vip| Resource::PrivateAddresses(vec![*vip])).collect(),
@@ -234,7 +238,8 @@ impl Aws {
         has: &BTreeSet<IpAddr>,
     ) -> anyhow::Result<Outcome> {
         let with = |vips: &[IpAddr]| BTreeSet::from_iter(has.iter().chain(vips)).len();
-        let (alone, all) = (with(&self.target.vips), with(vips_of_interface));
+        let alone = with(&self.target.vips);
+        let all = with(vips_of_interface);
         if self.room.is_none()
             && all > LEAST_ROOM.max(has.len())
             && boot_now() >= self.reads_room_at
@@ -242,7 +247,8 @@ impl Aws {
             self.reads_room_at = boot_now().after(CLOUD_DOUBT_LASTS);
             self.room = self.read_room(own).await;
         }
-        let (name, room) = (&self.target.interface, self.room.unwrap_or(usize::MAX));
+        let name = &self.target.interface;
+        let room = self.room.unwrap_or(usize::MAX);
         let why = format!("{name} has room for {room} addresses, and needs {all} with all VIPs");
         ensure!(alone <= room, Problem::new(why, MORE_ROOM));
         Ok(Outcome::Tested((all > room).then(|| Problem::new(why, MORE_ROOM))))
@@ -270,7 +276,8 @@ fn private_addresses(interface: Node<'_, '_>) -> BTreeSet<IpAddr> {
 }
 
 fn route<'a>(reply: Node<'a, 'a>, table: &str, vip: IpAddr) -> anyhow::Result<Node<'a, 'a>> {
-    let (to, keys) = (host_route(vip), ["destinationCidrBlock", "destinationIpv6CidrBlock"]);
+    let to = host_route(vip);
+    let keys = ["destinationCidrBlock", "destinationIpv6CidrBlock"];
     let remedy = "create it, with any director as its target";
     items(reply, "routeTableSet")
         .filter(|item| text(*item, "routeTableId") == Some(table))

@@ -127,7 +127,8 @@ impl ChangeReporter {
 
     fn send_events(&mut self, reasons: &Reasons) {
         while let Some(event) = self.reporter.poll_event() {
-            let (cause, epoch) = (cause(&event, reasons), self.epoch(&event));
+            let cause = cause(&event, reasons);
+            let epoch = self.epoch(&event);
             self.server_changes.push(ServerChange::new(event, cause, epoch));
         }
     }

@@ -23,7 +23,8 @@ fn parse(text: &str) -> Option<Credentials> {
         // The signing library panics if it can't put a value into a header.
         word.chars().all(|c| c.is_ascii_graphic()).then(|| word.to_owned())
     };
-    let (key, secret) = (value("aws_access_key_id")?, value("aws_secret_access_key")?);
+    let key = value("aws_access_key_id")?;
+    let secret = value("aws_secret_access_key")?;
     Some(Credentials::new(key, secret, value("aws_session_token"), None, "credentials_file"))
 }
 

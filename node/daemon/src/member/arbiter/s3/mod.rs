@@ -80,7 +80,8 @@ impl Bucket {
                 return Ok(record);
             }
         }
-        let (body, mut has_quotes) = (format!("won {}\n", hex(node)), true);
+        let body = format!("won {}\n", hex(node));
+        let mut has_quotes = true;
         for attempt in 0..CLAIM_ATTEMPTS {
             let etag = self.open_etag(spare).context("the store sends no ETag")?;
             has_quotes = self.wants_quotes.get().copied().unwrap_or(has_quotes);

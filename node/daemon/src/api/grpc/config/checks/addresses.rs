@@ -29,7 +29,8 @@ pub(crate) async fn refuse_by_name(config: &Config, state: &State) -> Option<Str
     for member in
         state.members.values().filter(|member| member.address.parse::<SocketAddr>().is_err())
     {
-        let (homes, before) = (config.vip_index(), state.config.vip_index());
+        let homes = config.vip_index();
+        let before = state.config.vip_index();
         config
             .instances
             .values()
@@ -71,7 +72,8 @@ pub(crate) fn warn<'a>(
     let reports = reports.filter(|(_, report)| report.taken_from_keepalived.is_none());
     let own = reports.flat_map(|(member, report)| {
         report.own_addresses.iter().filter_map(|address| {
-            let (name, instance) = (&member.name, homes.of(*address)?);
+            let name = &member.name;
+            let instance = homes.of(*address)?;
             config.instances.get(instance).filter(|instance| !yields(instance))?;
             Some(format!(
                 "VIP {address} of instance {instance} is {name}'s own address already; {name} \

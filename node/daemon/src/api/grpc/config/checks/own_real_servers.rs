@@ -21,7 +21,8 @@ pub(crate) fn warn<'a>(
             None if config.global.lvs_sync_daemon.is_some() => [WITH_NAT, WITH_SYNC].concat(),
             None => WITH_NAT.to_owned(),
         };
-        let (address, name) = (real.address, &member.name);
+let address = real.address;
+let name = &member.name;
         Some(format!("real server {address} is the director {name}, and only the holder may send from a VIP; {effect}"))
     });
     warnings.collect()

@@ -43,7 +43,8 @@ impl ConfigService {
     ) -> Vec<String> {
         let until = Instant::now() + CHECKED_WITHIN;
         loop {
-            let (state, reports) = (self.state(), self.view.governor.reports());
+            let state = self.state();
+            let reports = self.view.governor.reports();
             let reports = state.members.iter().filter_map(|(node, member)| {
                 Some((member.name.as_str(), &reports.get(*node)?.content))
             });

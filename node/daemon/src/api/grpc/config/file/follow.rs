@@ -85,8 +85,8 @@ fn condition_of(error: anyhow::Error) -> Condition {
 impl ConfigService {
     /// Applies the file if the cluster is new. The error says where the cluster falls short of the file.
     async fn complete_cluster(&self, reading: &Reading, apply_by: Instant) -> anyhow::Result<()> {
-        let (Reading { file, state, compared, had_secret }, owned) =
-            (reading, reading.file.clone());
+        let Reading { file, state, compared, had_secret } = reading;
+        let owned = reading.file.clone();
         // Only a host that joins needs the secret, so members that joined with tokens may have none.
         let awaits_host = file.members.iter().any(|host| state.node_named(&host.name).is_none());
         if *had_secret || file.has_secret_setting || awaits_host {
@@ -145,8 +145,8 @@ fn difference(path: &Path, reading: &Reading) -> Option<Condition> {
     if is_first(reading) {
         return None;
     }
-    let (path, condition) =
-        (path.display(), |why: String| Condition::new(Code::FileNotApplied, why));
+    let path = path.display();
+    let condition = |why: String| Condition::new(Code::FileNotApplied, why);
     Some(match &reading.compared {
         Ok((_, Comparison::Matches)) => return None,
         Ok((_, Comparison::Edited)) => condition(format!("{path} was edited, and is not applied")),

@@ -68,7 +68,8 @@ impl LocalFile {
 
     /// `None` if the file does not exist.
     async fn read(self: &Arc<Self>, raft: &RaftNode) -> anyhow::Result<Option<Reading>> {
-        let (this, raft) = (self.clone(), raft.clone());
+        let this = self.clone();
+        let raft = raft.clone();
         let read = move || this.path.exists().then(|| this.read_and_compare(&raft)).transpose();
         tokio::task::spawn_blocking(read).await?
     }

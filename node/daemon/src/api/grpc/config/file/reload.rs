@@ -111,7 +111,8 @@ impl ConfigService {
         let local = self.file.as_ref().ok_or_else(no_file)?;
         let Reading { file, state, compared, .. } = self.read_when_caught_up(local).await?;
         let (contents, comparison) = compared.map_err(|refused| refused.to_status())?;
-        let (path, revision) = (local.path.display(), state.revision);
+        let path = local.path.display();
+        let revision = state.revision;
         if comparison != Comparison::Outdated && contents.config.is_some() {
             validate::is_confirmed(&state)?;
         }
