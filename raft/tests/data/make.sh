@@ -1,12 +1,15 @@
 #!/bin/sh
-# make.sh BINARY NAME [snapshot|recovered]: runs three directors with a released binary, and stores the data directory
-# of ds1 as NAME.tar.gz beside this script. raft/src/store/tests/formats.rs opens it. Needs root.
+# make.sh BINARY NAME [snapshot|recovered|cluster]: runs three directors with a released binary, and stores the data
+# directory of ds1 as NAME.tar.gz beside this script. raft/src/store/tests/formats.rs opens it. Needs root.
+# With `cluster`, it stores the directories of all three, and tests/tests/cluster/releases.rs starts daemons on them.
 set -eu
 [ -n "${INSIDE:-}" ] || exec env INSIDE=1 unshare --mount --net --pid --fork --kill-child --mount-proc sh "$0" "$@"
 binary=$(realpath "$1") archive=$(realpath "$(dirname "$0")")/$2.tar.gz
 mount -t tmpfs tmpfs /run
 mount -t bpf bpf /sys/fs/bpf
 cd /run
+# A long ttl lets a test tell the wait for old leases from the time that a start takes.
+if [ "${3:-}" = cluster ]; then profile=wan; else profile=default; fi
 
 on() { host=$1; shift; nsenter --net="/run/netns/$host" "$binary" --data-dir "/run/$host" "$@"; }
 start() { on "$1" run >>"$1.log" 2>&1 & }
@@ -31,7 +34,7 @@ for n in 1 2 3; do
     ip link add port$n up master switch type veth peer name eth0 netns ds$n
     printf 'link set lo up\nlink set eth0 up\naddress add 192.0.2.%s/24 dev eth0\n' $n | ip -n ds$n -batch -
     if [ $n = 1 ]; then
-        on ds1 init --name ds1 --listen 192.0.2.1:7400
+        on ds1 init --name ds1 --listen 192.0.2.1:7400 --profile $profile
     else
         on ds$n join --name ds$n --listen 192.0.2.$n:7400 --token "$(on ds1 token create)" 192.0.2.1:7400
     fi
@@ -57,5 +60,6 @@ eventually answers $last 192.0.2.102
 on ds1 status
 on ds1 history
 # A clean stop would release the leases.
-power_off ds1
-tar -czf "$archive" --exclude='*.sock' -C ds1 .
+power_off ds1 ds2 ds3
+if [ "${3:-}" = cluster ]; then set -- ds1 ds2 ds3; else set -- -C ds1 .; fi
+tar -czf "$archive" --exclude='*.sock' "$@"

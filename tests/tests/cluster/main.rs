@@ -18,6 +18,7 @@ mod pair;
 mod quorum;
 mod recover;
 mod rejected_callers;
+mod releases;
 mod repeatable;
 mod restored;
 mod setup;

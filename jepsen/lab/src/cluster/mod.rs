@@ -11,6 +11,7 @@ mod pair;
 #[cfg(feature = "full")]
 mod power;
 mod rejoin;
+mod stored;
 mod waits;
 mod witness;
 

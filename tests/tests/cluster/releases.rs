@@ -1,0 +1,97 @@
+//! This version serves from the data directories of every release.
+//!
+//! `raft/tests/data/make.sh` stored each cluster with the release's own binary. Its three directors
+//! lost power while ds1 held `VI_1` and ds2 held `VI_2`. ds3 is drained.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use leasehold_lab::cluster::{Cluster, Plan, SOON};
+use leasehold_lab::{Observer, Result, Returns, find_binary, now_ns};
+use leasehold_tests::root;
+
+const VIPS: [IpAddr; 2] =
+    [IpAddr::V4(Ipv4Addr::new(192, 0, 2, 101)), IpAddr::V4(Ipv4Addr::new(192, 0, 2, 102))];
+
+/// The ttl of the stored clusters.
+const TTL: Duration = Duration::from_secs(6);
+
+/// A stored cluster, some of whose members have been started under the observer.
+struct Restarted {
+    observer: Observer,
+    cluster: Cluster,
+    started_ns: u64,
+}
+
+impl Restarted {
+    fn new(release: &str, members: &[usize]) -> Result<Restarted> {
+        let archive = root().join(format!("raft/tests/data/{release}-cluster.tar.gz"));
+        let plan = Plan { subnet: "192.0.2.0/24", ..Plan::new(find_binary()?) };
+        let mut cluster = Cluster::from_archive(&plan, &archive)?;
+        let observer = cluster.lan.observe(&cluster.client, &VIPS)?;
+        let started_ns = now_ns();
+        members.iter().try_for_each(|member| cluster.launch_again(*member))?;
+        Ok(Restarted { observer, cluster, started_ns })
+    }
+
+    /// Waits until `holders` answer for the VIPs, and asserts that no two directors ever did. Returns
+    /// the time from the start to each VIP's first reply.
+    fn served_by(self, holders: [usize; 2]) -> Result<[Duration; 2]> {
+        for (vip, holder) in VIPS.into_iter().zip(holders) {
+            let mac = self.cluster.nodes()[holder].port.mac;
+            self.observer.wait_for(vip, Some(mac), SOON * 2)?;
+        }
+        self.cluster.settled_on("VI_1", holders[0])?;
+        self.cluster.settled_on("VI_2", holders[1])?;
+        let exported = self.cluster.cli(0, &["export"])?;
+        assert!(exported.contains("priority = 170"), "the last revision is lost: {exported}");
+        let seen = self.observer.stop()?;
+        Ok(VIPS.map(|vip| {
+            assert_eq!(seen.duplicates(vip, Returns::AtMost(0)), []);
+            Duration::from_nanos(seen.records[&vip].replies[0].received_ns - self.started_ns)
+        }))
+    }
+}
+
+fn all_members_serve(release: &str) -> Result<()> {
+    let waited = Restarted::new(release, &[0, 1, 2])?.served_by([0, 1])?;
+    eprintln!("{release}: served after {waited:?}");
+    Ok(())
+}
+
+#[test]
+fn the_data_of_0_1_0_is_served() -> Result<()> {
+    all_members_serve("0.1.0")
+}
+
+#[test]
+fn the_data_of_a_later_build_of_0_1_0_is_served() -> Result<()> {
+    all_members_serve("0.1.0-ca77a2e")
+}
+
+#[test]
+fn the_data_of_0_2_0_is_served() -> Result<()> {
+    all_members_serve("0.2.0")
+}
+
+#[test]
+fn the_data_of_0_3_0_is_served() -> Result<()> {
+    all_members_serve("0.3.0")
+}
+
+#[test]
+fn the_data_of_0_4_0_is_served() -> Result<()> {
+    all_members_serve("0.4.0")
+}
+
+#[test]
+fn the_data_of_0_5_0_is_served() -> Result<()> {
+    all_members_serve("0.5.0")
+}
+
+#[test]
+fn the_data_of_0_2_0_is_served_without_a_lost_holder_once_its_lease_is_over() -> Result<()> {
+    let [_, waited] = Restarted::new("0.2.0", &[0, 2])?.served_by([0, 0])?;
+    assert!(waited >= TTL, "ds2 might have answered for {TTL:?}, but ds1 did after {waited:?}");
+    Ok(())
+}
