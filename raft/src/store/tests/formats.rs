@@ -22,8 +22,10 @@ const RELEASES: [(&str, u8, [u64; 3], [u64; 2]); 6] = [
     ("0.5.0", 11, [20, 23, 25], [21, 21]),
 ];
 
+const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data");
+
 fn unpack(name: &str, dir: &Path) {
-    let archive = format!("{}/tests/data/{name}.tar.gz", env!("CARGO_MANIFEST_DIR"));
+    let archive = format!("{DATA}/{name}.tar.gz");
     let mut tar = std::process::Command::new("tar");
     assert!(tar.args(["-xzf", &archive, "-C"]).arg(dir).status().unwrap().success(), "{name}");
 }
@@ -87,6 +89,57 @@ fn a_cluster_that_an_earlier_release_recovered_keeps_its_history_and_its_predece
         // Only the predecessor has the old cluster's id.
         assert!(serde_json::to_string(&state).unwrap().contains("459ad5140e59615d"));
     });
+}
+
+/// A checksum of each field of the state, so that a difference names its field.
+fn checksums(state: &State) -> String {
+    let mut json = serde_json::to_value(state).unwrap();
+    json["voters"] = serde_json::to_value(&state.voters).unwrap();
+    json.sort_all_objects();
+    let fields = json.as_object().unwrap().iter().map(|(field, value)| {
+        format!("{field}={:08x}", crc32fast::hash(value.to_string().as_bytes()))
+    });
+    fields.collect::<Vec<_>>().join(" ")
+}
+
+/// The stores in an unpacked archive, each with the name of its member.
+fn stores(archive: &str, dir: &Path) -> Vec<(&'static str, std::path::PathBuf)> {
+    if archive == "format-1" {
+        vec![("ds1", dir.to_owned())]
+    } else if archive.ends_with("-cluster") {
+        ["ds1", "ds2", "ds3"].map(|member| (member, dir.join(member).join("store"))).into()
+    } else {
+        vec![("ds1", dir.join("store"))]
+    }
+}
+
+/// Members of different versions must make the same state of the same log. `LEASEHOLD_REWRITE=1`
+/// records a new archive or a new field. A checksum that was recorded must not change.
+#[test]
+fn every_archive_replays_to_its_recorded_state() {
+    let files = std::fs::read_dir(DATA).unwrap().map(|file| file.unwrap().file_name());
+    let mut archives: Vec<String> =
+        files.filter_map(|file| Some(file.to_str()?.strip_suffix(".tar.gz")?.to_owned())).collect();
+    archives.sort();
+    let mut replayed = Vec::new();
+    for archive in &archives {
+        in_a_directory(async |dir| {
+            unpack(archive, dir);
+            for (member, store) in stores(archive, dir) {
+                let state = inspect(&store).await.unwrap().state;
+                replayed.push(format!("{archive} {member}: {}", checksums(&state)));
+            }
+        });
+    }
+    let file = format!("{DATA}/replayed.txt");
+    if std::env::var_os("LEASEHOLD_REWRITE").is_some() {
+        std::fs::write(&file, replayed.join("\n") + "\n").unwrap();
+    }
+    let recorded = std::fs::read_to_string(&file).unwrap();
+    for (replayed, recorded) in replayed.iter().zip(recorded.lines()) {
+        assert_eq!(replayed, recorded);
+    }
+    assert_eq!(replayed.len(), recorded.lines().count());
 }
 
 fn servers(state: &State) -> Vec<usize> {
