@@ -13,7 +13,6 @@ impl Kind {
         random.between(least, most)
     }
 
-    #[expect(clippy::too_many_lines, reason = "a table of all kinds")]
     fn length_range(self, ttl: Duration) -> (Duration, Duration) {
         let seconds = Duration::from_secs;
         match self {

@@ -192,7 +192,6 @@ impl Kind {
     /// - The outage under a firewall or in a pair is judged only while no other fault could explain it.
     /// - A fault of a director may break any balanced connection.
     #[must_use]
-    #[expect(clippy::too_many_lines, reason = "a table of all kinds")]
     pub fn is_exclusive(self) -> bool {
         match self {
             Kind::Rejoin
@@ -278,7 +277,6 @@ impl Kind {
     }
 
     /// Creates the fault, making all its random choices.
-    #[expect(clippy::too_many_lines, reason = "a table of all kinds")]
     fn draw(self, random: &mut Random, site: &ClusterShape) -> Box<dyn Injector> {
         match self {
             Kind::KillDaemon => process::kill(Part::Daemon, random, site),

@@ -47,7 +47,6 @@ use leasehold_daemon::daemon::first_process;
 use crate::args::{Arguments, Command};
 use crate::support::client;
 
-#[expect(clippy::too_many_lines, reason = "it has an arm for each command")]
 pub(crate) fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let target = client::Target::from(&arguments);
     let done = match arguments.command {

@@ -29,7 +29,6 @@ impl State {
         outcome
     }
 
-    #[expect(clippy::too_many_lines, reason = "it has an arm for each command")]
     pub(super) fn change(&mut self, index: u64, at: u64, command: &Command) -> Outcome {
         match command {
             Command::Found { cluster, name, address } => self.found(cluster, name, address),

@@ -309,7 +309,6 @@ impl State {
         (!names.is_empty()).then_some(names)
     }
 
-    #[expect(clippy::too_many_lines, reason = "it has an arm for each command")]
     fn operator_action(&self, command: &Command) -> Option<OperatorAction> {
         let instances = |group: &GroupId| self.instance_names(*group);
         let name = |node: &NodeId| self.name_of(*node);

@@ -293,7 +293,6 @@ fn renewals_in_flight_are_bounded_and_the_oldest_is_forgotten() {
     assert_eq!(drain(&mut holder), [open(7, at(1981), true)]);
 }
 
-#[expect(clippy::too_many_lines, reason = "it is one table")]
 /// Checks every event in every phase: the resulting phase, and the commands other than `Renew`.
 #[test]
 fn every_event_in_every_phase_has_the_expected_effect() {
