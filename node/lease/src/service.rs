@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, Epoch, GroupId, NodeId, Role};
+use leasehold_model::{BootNanos, Epoch, GroupId, NodeId};
 use leasehold_node_core::lease::leader::{Leases, Reply, ReportMessage};
+use leasehold_node_core::lease::second_daemon::is_second_daemon;
 use leasehold_proto::peer::lease_server::Lease;
 use leasehold_proto::peer::{
     DaemonDiedRequest, DaemonDiedResponse, DeliverStatementResponse, HistoryPosition,
@@ -53,27 +54,10 @@ impl LeaseService {
         self.outages.note(move |times, now| times.handle_release(from, &leases, ttl, now));
     }
 
-    /// A start ends the member's leases at once, because the new daemon has closed its fence. The fence
-    /// of a clone's original stays open. So the start waits until the holder's renewals have stopped. So does
-    /// a witness's, which can't look for its original on the link.
     fn refuse_second_daemon(&self, command: &Command) -> Result<(), Status> {
         let Command::Started { node, incarnation, .. } = command else { return Ok(()) };
         let state = self.raft.state().borrow().clone();
-        let liveness = self.raft.liveness();
-        let is_new = state.members.get(node).is_some_and(|known| known.incarnation < *incarnation);
-        let holds = || state.leases.values().any(|lease| lease.holder == Some(*node));
-        let is_witness = state.members.get(node).is_some_and(|known| {
-            known.role == Role::Witness
-                && known.incarnation > 0
-                && !state.stopped.contains_key(node)
-        });
-        let liveness = liveness.borrow().clone();
-        // Without a quorum nobody is found silent, and the quorum may need this start.
-        if is_new
-            && liveness.has_quorum
-            && !liveness.silent.contains(node)
-            && (is_witness || holds())
-        {
+        if is_second_daemon(&state, &self.raft.liveness().borrow(), *node, *incarnation) {
             return Err(Status::failed_precondition(format!(
                 "another daemon still runs as {}; if a clone of it runs, switch the clone off",
                 state.name_of(*node)
@@ -101,6 +85,7 @@ impl Lease for LeaseService {
         Ok(Response::new(DeliverStatementResponse {}))
     }
 
+    /// Receives a member's report. Released members know the call by this name.
     async fn renew(
         &self,
         request: Request<RenewRequest>,

@@ -10,3 +10,4 @@ pub mod leader;
 pub mod member;
 pub mod renewals;
 pub mod report;
+pub mod second_daemon;
