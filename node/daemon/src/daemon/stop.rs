@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use crate::director::leftovers;
-use crate::member::address;
+use crate::member::data_dir::DataDir;
 use crate::member::events::Recorder;
 use crate::member::outages::OutageRecorder;
 use crate::support::paths::pin_dir;
@@ -28,7 +28,7 @@ const REST_OF_STOP: Duration = Duration::from_secs(10);
 const LAST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub(crate) struct Running {
-    pub(super) address: address::Handle,
+    pub(super) directory: DataDir,
     pub(super) node: NodeId,
     pub(super) incarnation: u64,
     pub(super) raft: RaftNode,
@@ -62,7 +62,7 @@ pub(super) async fn wait_for_signal(mut running: Running) -> anyhow::Result<()> 
     check_guard(&mut running.guard)?;
     // Ignore errors: the daemon may be running without systemd.
     let _ = sd_notify::notify(&[NotifyState::Ready]);
-    let dir = running.address.data_dir().display().to_string();
+    let dir = running.directory.read().path().display().to_string();
     tracing::info!(target: "leasehold::daemon", id = %running.node, %dir, "the daemon is up");
     loop {
         tokio::select! {
@@ -92,7 +92,7 @@ fn check_guard(guard: &mut Child) -> anyhow::Result<()> {
 
 async fn stop(running: Running) -> anyhow::Result<()> {
     let Running {
-        address,
+        directory,
         incarnation,
         raft,
         report,
@@ -116,9 +116,8 @@ async fn stop(running: Running) -> anyhow::Result<()> {
         join(thread, name).await?;
     }
     // All threads that open the fence or bind addresses have exited.
-    if is_director
-        && let Err(error) = leftovers::leave_fence_closed(&pin_dir(&address.identity())).await
-    {
+    let pins = pin_dir(&directory.read().identity());
+    if is_director && let Err(error) = leftovers::leave_fence_closed(&pins).await {
         tracing::warn!("{error:#}");
     }
     outages.stop().await;

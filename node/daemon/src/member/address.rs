@@ -1,11 +1,10 @@
 //! Reconciles this node's listen address with its address in the log, and warns if the machine has
-//! lost that address.
+//! lost that address. Also follows the addresses of its peers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use leasehold_model::{Instance, NodeId, Problem};
@@ -16,7 +15,6 @@ use leasehold_proto::control::StatusRequest;
 use leasehold_proto::control::control_client::ControlClient;
 use leasehold_proto::peer::ProposeRequest;
 use leasehold_proto::peer::lease_client::LeaseClient;
-use leasehold_raft::identity::{Directory, Error, Identity, Settings};
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{Command, FORMAT, Outcome, State};
 use tokio::net::TcpListener;
@@ -24,10 +22,11 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 use tonic::transport::Channel;
 
-use super::{certificate, dns, incarnation, listen};
+use super::data_dir::DataDir;
+use super::listen;
 use crate::member::dial::Dialer;
 use crate::member::own_address;
-use crate::support::paced::{Paced, paced};
+use crate::support::paced::Paced;
 use crate::support::status;
 use crate::support::wake;
 
@@ -39,13 +38,11 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 /// The timeout for having the leader commit a change of address.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The daemon's access to the address reconciler and the data directory.
+/// The daemon's access to the address reconciler.
 #[derive(Clone, Debug)]
 pub(crate) struct Handle {
     orders: mpsc::Sender<ListenRequest>,
     listening: watch::Receiver<Vec<SocketAddr>>,
-    /// The data directory stays locked for this process as long as any clone exists.
-    directory: Arc<Mutex<Directory>>,
 }
 
 #[derive(Debug)]
@@ -60,40 +57,6 @@ impl Handle {
         self.listening.clone()
     }
 
-    pub(crate) fn data_dir(&self) -> PathBuf {
-        lock(&self.directory).path().to_owned()
-    }
-
-    pub(crate) fn identity(&self) -> Arc<Identity> {
-        lock(&self.directory).identity()
-    }
-
-    /// See [`Directory::install_certificate`].
-    pub(crate) async fn take_certificate(&self, pem: String) -> anyhow::Result<()> {
-        with_directory(&self.directory, move |directory| directory.install_certificate(&pem)).await
-    }
-
-    /// See [`Directory::renew`].
-    pub(super) async fn renew_certificate(&self) -> anyhow::Result<bool> {
-        with_directory(&self.directory, |directory| directory.renew(SystemTime::now())).await
-    }
-
-    pub(super) async fn save_incarnation(&self, incarnation: u64) -> anyhow::Result<()> {
-        with_directory(&self.directory, move |dir| dir.begin_incarnation(incarnation)).await
-    }
-
-    pub(super) async fn save_host_addresses(&self) -> anyhow::Result<()> {
-        with_directory(&self.directory, |dir| dir.save_host_addresses()).await
-    }
-
-    pub(super) async fn save_timing(&self, timing: serde_json::Value) -> anyhow::Result<()> {
-        let save = |dir: &mut Directory| match dir.settings().timing == timing {
-            true => Ok(()),
-            false => dir.update(|settings| settings.timing = timing),
-        };
-        with_directory(&self.directory, save).await
-    }
-
     /// Makes this node listen on `address` too. Returns when it is listening and has saved the
     /// address.
     pub(crate) async fn listen(&self, address: String) -> anyhow::Result<()> {
@@ -106,7 +69,7 @@ impl Handle {
 
 /// Starts the address reconciler. The receiver yields every peer listener, beginning with `first`.
 pub(crate) fn spawn(
-    directory: Directory,
+    directory: DataDir,
     raft: RaftNode,
     dialer: Arc<Dialer>,
     first: Vec<TcpListener>,
@@ -120,53 +83,33 @@ pub(crate) fn spawn(
     for listener in first {
         more.try_send(listener).context("passing a listener to the peer service")?;
     }
-    let Settings { node, name, incarnation, listen, advertise, .. } = directory.settings().clone();
-    let behind_nat = advertise.is_some().then_some(listen);
-    let listens = directory.settings().address().to_owned();
-    let identity = directory.identity();
-    let agreed = recorded(&raft.state().borrow(), node);
-    let directory = Arc::new(Mutex::new(directory));
-    tokio::spawn(track_peer_addresses(
-        Arc::clone(&identity),
-        Arc::clone(&directory),
-        paced(raft.state()),
-    ));
-    let handle =
-        Handle { orders, listening: listening.subscribe(), directory: Arc::clone(&directory) };
-    tokio::spawn(dns::refresh(raft.clone(), dialer.clone(), handle.clone()));
-    tokio::spawn(incarnation::exit_if_superseded(
-        raft.state(),
-        (node, incarnation),
-        handle.clone(),
-    ));
-    tokio::spawn(certificate::renew_when_due(dialer.clone(), handle.clone(), raft.state()));
-    let keeper = Reconciler {
+    let settings = directory.read().settings().clone();
+    let handle = Handle { orders, listening: listening.subscribe() };
+    let agreed = recorded(&raft.state().borrow(), settings.node);
+    let reconciler = Reconciler {
         directory,
         dialer,
         raft,
         listeners: more,
-        node,
-        name,
-        incarnation,
-        listens,
-        behind_nat,
+        listens: settings.address().to_owned(),
+        behind_nat: settings.advertise.is_some().then_some(settings.listen),
+        node: settings.node,
+        name: settings.name,
+        incarnation: settings.incarnation,
         bound,
         listening,
         agreed,
         report,
     };
-    tokio::spawn(keeper.run(queue));
+    tokio::spawn(reconciler.run(queue));
     Ok((handle, listeners))
 }
 
 /// Updates the addresses at which this node dials its peers, whenever a peer's address changes in
 /// the log.
-async fn track_peer_addresses(
-    identity: Arc<Identity>,
-    directory: Arc<Mutex<Directory>>,
-    mut state: Paced<Arc<State>>,
-) {
-    let mut noted = lock(&directory).settings().moved.clone();
+pub(crate) async fn follow_peers(directory: DataDir, mut state: Paced<Arc<State>>) {
+    let identity = directory.read().identity();
+    let mut noted = directory.read().settings().moved.clone();
     loop {
         let now = state.borrow_and_update().clone();
         identity.update_spare_addresses(now.spare_addresses.clone());
@@ -176,8 +119,7 @@ async fn track_peer_addresses(
             if moved != noted {
                 noted.clone_from(&moved);
                 if let Err(error) =
-                    with_directory(&directory, |dir| dir.update(|settings| settings.moved = moved))
-                        .await
+                    directory.write(|dir| dir.update(|settings| settings.moved = moved)).await
                 {
                     tracing::warn!("{error:#}");
                 }
@@ -189,25 +131,12 @@ async fn track_peer_addresses(
     }
 }
 
-/// Runs `work` on a blocking thread, because it waits for the disk.
-async fn with_directory<T: Send + 'static>(
-    directory: &Arc<Mutex<Directory>>,
-    work: impl FnOnce(&mut Directory) -> Result<T, Error> + Send + 'static,
-) -> anyhow::Result<T> {
-    let directory = Arc::clone(directory);
-    Ok(tokio::task::spawn_blocking(move || work(&mut lock(&directory))).await??)
-}
-
-fn lock(directory: &Mutex<Directory>) -> MutexGuard<'_, Directory> {
-    directory.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn recorded(state: &State, node: NodeId) -> Option<String> {
     state.members.get(&node).map(|member| member.address.clone())
 }
 
 struct Reconciler {
-    directory: Arc<Mutex<Directory>>,
+    directory: DataDir,
     dialer: Arc<Dialer>,
     raft: RaftNode,
     listeners: mpsc::Sender<TcpListener>,
@@ -301,7 +230,7 @@ impl Reconciler {
         let members = state.members.iter().map(|(id, member)| (*id, member.address.clone()));
         let mut peers: Vec<_> = members.collect();
         if peers.is_empty() {
-            let directory = lock(&self.directory);
+            let directory = self.directory.read();
             let known = directory.settings().peers.iter();
             peers = known.map(|peer| (peer.id, peer.address.clone())).collect();
         }
@@ -416,8 +345,7 @@ impl Reconciler {
 
     async fn save(&mut self, address: String) -> anyhow::Result<()> {
         let saved = address.clone();
-        with_directory(&self.directory, |dir| dir.update(|settings| settings.set_address(saved)))
-            .await?;
+        self.directory.write(|dir| dir.update(|settings| settings.set_address(saved))).await?;
         self.listens = address;
         Ok(())
     }

@@ -8,7 +8,7 @@ use leasehold_model::Role;
 use leasehold_proto::peer::admission_client::AdmissionClient;
 use leasehold_raft::state::State;
 
-use super::address;
+use super::data_dir::DataDir;
 use crate::member::dial::Dialer;
 use crate::support::wake;
 
@@ -17,16 +17,16 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-pub(super) async fn renew_when_due(
+pub(crate) async fn renew_when_due(
     dialer: Arc<Dialer>,
-    address: address::Handle,
+    directory: DataDir,
     state: tokio::sync::watch::Receiver<Arc<State>>,
 ) {
     let mut has_warned = false;
     loop {
         if dialer.identity.renewal_is_due(SystemTime::now()) {
             let now = state.borrow().clone();
-            let result = renew(&dialer, &address, &now).await;
+            let result = renew(&dialer, &directory, &now).await;
             match &result {
                 Ok(()) => tracing::info!("this node's certificate was renewed"),
                 Err(_) if has_warned => {}
@@ -38,8 +38,8 @@ pub(super) async fn renew_when_due(
     }
 }
 
-async fn renew(dialer: &Dialer, address: &address::Handle, state: &State) -> anyhow::Result<()> {
-    if address.renew_certificate().await? {
+async fn renew(dialer: &Dialer, directory: &DataDir, state: &State) -> anyhow::Result<()> {
+    if directory.write(|dir| dir.renew(SystemTime::now())).await? {
         return Ok(());
     }
     let request = dialer.identity.renewal_request()?;
@@ -48,7 +48,10 @@ async fn renew(dialer: &Dialer, address: &address::Handle, state: &State) -> any
         let asked = async {
             let channel = dialer.open(*id, &director.address, ANSWER_WITHIN / 2).await?;
             match AdmissionClient::new(channel).join(request.clone()).await {
-                Ok(answer) => address.take_certificate(answer.into_inner().certificate_pem).await,
+                Ok(answer) => {
+                    let pem = answer.into_inner().certificate_pem;
+                    directory.write(move |dir| dir.install_certificate(&pem)).await
+                }
                 Err(status) => bail!("{}", status.message()),
             }
         };

@@ -13,7 +13,7 @@ use leasehold_raft::network::Channels;
 use leasehold_raft::node::RaftNode;
 use tokio::net::lookup_host;
 
-use super::address;
+use super::data_dir::DataDir;
 use super::dial::Dialer;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
@@ -36,7 +36,7 @@ pub(crate) async fn resolve(known: &HostAddresses, host: &str) -> io::Result<Vec
 }
 
 /// Resolves every member's name at intervals and whenever the members change.
-pub(super) async fn refresh(raft: RaftNode, dialer: Arc<Dialer>, directory: address::Handle) {
+pub(crate) async fn refresh(raft: RaftNode, dialer: Arc<Dialer>, directory: DataDir) {
     let known = dialer.identity.host_addresses();
     let mut states = raft.state();
     let mut saved = HostAddresses::default().to_text();
@@ -49,7 +49,7 @@ pub(super) async fn refresh(raft: RaftNode, dialer: Arc<Dialer>, directory: addr
         join_all(names.iter().map(|host| resolve(known, host))).await;
         let text = known.to_text();
         if text != saved {
-            match directory.save_host_addresses().await {
+            match directory.write(|dir| dir.save_host_addresses()).await {
                 Ok(()) => saved = text,
                 Err(error) => tracing::warn!("{error:#}"),
             }

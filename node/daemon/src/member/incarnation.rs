@@ -8,7 +8,7 @@ use leasehold_raft::identity::Directory;
 use leasehold_raft::state::State;
 use tokio::sync::watch;
 
-use super::address;
+use super::data_dir::DataDir;
 use crate::support::thread::die;
 
 /// Chooses the incarnation of this start, and saves it.
@@ -32,11 +32,11 @@ pub(crate) fn begin(directory: &mut Directory) -> anyhow::Result<()> {
 pub(crate) async fn exit_if_superseded(
     mut states: watch::Receiver<Arc<State>>,
     (node, incarnation): (NodeId, u64),
-    directory: address::Handle,
+    directory: DataDir,
 ) -> Option<()> {
     let recorded = |state: &State| state.members.get(&node).map_or(0, |own| own.incarnation);
     let later = recorded(&**states.wait_for(|state| recorded(state) > incarnation).await.ok()?);
-    if let Err(error) = directory.save_incarnation(later).await {
+    if let Err(error) = directory.write(move |dir| dir.begin_incarnation(later)).await {
         tracing::warn!("{error:#}");
     }
     die(

@@ -3,10 +3,11 @@
 
 pub(crate) mod address;
 pub mod arbiter;
-mod certificate;
+pub(crate) mod certificate;
 pub(crate) mod client_probes;
 pub(crate) mod clones;
 pub mod cluster_file;
+pub(crate) mod data_dir;
 pub(crate) mod datagrams;
 pub(crate) mod delivery;
 pub mod dial;

@@ -11,7 +11,7 @@ use leasehold_raft::state::State;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::address;
+use super::data_dir::DataDir;
 use crate::support::paced::Paced;
 
 #[derive(Serialize, Deserialize)]
@@ -73,7 +73,7 @@ pub(crate) fn read(directory: &Directory, expected: Option<Profile>) -> anyhow::
 
 /// Writes each change of the timing to `node.json`.
 pub(crate) async fn save_changes(
-    directory: address::Handle,
+    directory: DataDir,
     mut state: Paced<Arc<State>>,
     first: Timing,
     (node, incarnation): (NodeId, u64),
@@ -89,7 +89,8 @@ pub(crate) async fn save_changes(
         };
         if let Some(timing) = timing.filter(|timing| written.as_ref() != Some(timing)) {
             written = Some(timing.clone());
-            if let Err(error) = directory.save_timing(timing).await {
+            let save = |dir: &mut Directory| dir.update(|settings| settings.timing = timing);
+            if let Err(error) = directory.write(save).await {
                 tracing::warn!("{error:#}");
             }
         }

@@ -40,7 +40,7 @@ pub(crate) async fn run(
     let AlertSender { view, delivery, .. } = &sender;
     tokio::spawn(delivery.clone().keep_resolved());
     let loss = "an alert may be repeated or lost";
-    let unrecorded = SavedFile::ALERTS.keep_saved(view.address.data_dir(), loss);
+    let unrecorded = SavedFile::ALERTS.keep_saved(view.data_dir.clone(), loss);
     let daemon = Daemon { sender: sender.clone(), stopping };
     let mut task = AlertTask::new(daemon, view.raft.clone(), unrecorded);
     while !*view.raft.removed().borrow() {

@@ -61,7 +61,7 @@ impl Sources {
 
     fn node(&self, out: &mut Exposition) {
         let view = &self.view;
-        let identity = self.view.address.identity();
+        let identity = &view.identity;
         let version = env!("CARGO_PKG_VERSION");
         let labels =
             [("cluster_id", identity.cluster()), ("member", &view.name), ("version", version)];

@@ -1,6 +1,7 @@
 //! Builds the output of `status`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,6 +66,7 @@ pub(crate) struct View {
     pub(crate) vrrp: watch::Receiver<VrrpView>,
     pub(crate) own_report: watch::Receiver<MemberReport>,
     pub(crate) address: address::Handle,
+    pub(crate) data_dir: PathBuf,
     pub(crate) arbiter: Option<watch::Receiver<Option<ArbiterSetting>>>,
 }
 

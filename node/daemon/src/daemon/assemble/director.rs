@@ -1,7 +1,5 @@
 //! Starts the threads that only a director has.
 
-use std::path::{Path, PathBuf};
-
 use anyhow::Context;
 use leasehold_dataplane::fence::Fence;
 use leasehold_dataplane::tickle::ClientConnection;
@@ -29,7 +27,6 @@ impl Daemon {
     pub(super) fn start_director(
         &self,
         fence: Option<Fence>,
-        data_dir: PathBuf,
         received_lists: ReceivedLists,
     ) -> anyhow::Result<Vec<(&'static str, Thread)>> {
         let Self { channels, settings, .. } = self;
@@ -38,14 +35,13 @@ impl Daemon {
         let server_changes = notify::server_changes();
         let reports = self.own_report.clone();
         tokio::spawn(after_fork::announce(self.raft.clone(), reports, reannounce.0.clone()));
-        self.start_arbiter(data_dir.clone())?;
+        self.start_arbiter()?;
         self.start_tracking()?;
         self.start_migration()?;
         let stranded = mpsc::channel(tickles::QUEUED_LISTS);
         let ended = mpsc::channel(tickles::QUEUED_LISTS);
-        let [tickles, balanced_lists] =
-            self.start_tickles(&data_dir, stranded.1, ended.1, received_lists)?;
-        self.start_cloud(data_dir)?;
+        let [tickles, balanced_lists] = self.start_tickles(stranded.1, ended.1, received_lists)?;
+        self.start_cloud()?;
         self.start_checks(server_changes.0)?;
         let services = self.start_services(ended.0)?;
         let kernel = self.start_kernel(fence, reannounce.1, stranded.0)?;
@@ -130,7 +126,6 @@ impl Daemon {
     /// Returns the threads for local and for balanced connections.
     fn start_tickles(
         &self,
-        data_dir: &Path,
         stranded: mpsc::Receiver<ByVip>,
         ended: mpsc::Receiver<Vec<ClientConnection>>,
         received: ReceivedLists,
@@ -139,7 +134,7 @@ impl Daemon {
             [received.local, received.balanced].map(|received| tickles::Inputs {
                 raft: self.raft.clone(),
                 dialer: self.dialer.clone(),
-                data_dir: data_dir.to_owned(),
+                data_dir: self.data_dir.clone(),
                 desired: self.channels.desired.reader(),
                 holding: self.channels.holding(),
                 received,
@@ -154,13 +149,13 @@ impl Daemon {
         ])
     }
 
-    fn start_arbiter(&self, data_dir: PathBuf) -> anyhow::Result<()> {
+    fn start_arbiter(&self) -> anyhow::Result<()> {
         let inputs = arbiter::task::Inputs {
             raft: self.raft.clone(),
             incarnation: self.settings.incarnation,
             state: self.state.clone(),
             sources: self.dialer.sources.clone(),
-            data_dir,
+            data_dir: self.data_dir.clone(),
             report: self.report.clone(),
             claim_time: self.channels.claim_time.writer(),
         };
@@ -180,7 +175,7 @@ impl Daemon {
         thread::spawn("migration", move || migration::run(inputs)).map(drop)
     }
 
-    fn start_cloud(&self, data_dir: PathBuf) -> anyhow::Result<()> {
+    fn start_cloud(&self) -> anyhow::Result<()> {
         let inputs = cloud::Inputs {
             name: self.settings.name.clone(),
             state: self.state.clone(),
@@ -191,6 +186,7 @@ impl Daemon {
             report: self.report.clone(),
             reporter: self.reporter.clone(),
         };
+        let data_dir = self.data_dir.clone();
         thread::spawn("cloud", move || cloud::run(inputs, data_dir)).map(drop)
     }
 

@@ -48,13 +48,15 @@ use crate::api::{http, metrics};
 use crate::director::guard::pipe::GuardPipe;
 use crate::director::tickles::exchange::ListReceiver;
 use crate::director::{guard, lease, own_real_servers};
+use crate::member::data_dir::DataDir;
 use crate::member::datagrams::Sockets;
 use crate::member::delivery::Delivery;
 use crate::member::dial::Dialer;
 use crate::member::events::{self, Reporter};
 use crate::member::outages::OutageRecorder;
 use crate::member::{
-    address, client_probes, clones, disk_space, introduction, saved_outages, timing,
+    address, certificate, client_probes, clones, disk_space, dns, incarnation, introduction,
+    saved_outages, timing,
 };
 use crate::support::paced::{Paced, paced};
 use crate::support::thread::{self, Thread};
@@ -85,6 +87,9 @@ pub(super) struct Parts {
 pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Running> {
     let Parts { dialer, directory, timing, raft, .. } = parts;
     let settings = directory.settings().clone();
+    let data_dir = directory.path().to_owned();
+    let store = directory.store();
+    let directory = DataDir::new(directory);
     start_membership(&raft, &settings, &dialer, operators);
 
     let (orders, orders_reader) = mpsc::channel(ORDERS);
@@ -101,7 +106,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         report: report.clone(),
         state: paced(raft.state()),
         reporter: Reporter::new(settings.name.clone()),
-        outages: saved_outages::restore(directory.path(), (settings.node, settings.incarnation)),
+        outages: saved_outages::restore(&data_dir, (settings.node, settings.incarnation)),
         delivery: Delivery::new(report.clone()),
         orders,
         list_receiver,
@@ -109,28 +114,27 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         timing,
         raft: raft.clone(),
         dialer: dialer.clone(),
-        cluster_file: parts.cluster_file.map(|path| LocalFile::new(path, directory.path().into())),
+        cluster_file: parts.cluster_file.map(|path| LocalFile::new(path, data_dir.clone())),
+        data_dir,
     };
-    let run @ (node, incarnation) = (raft.node(), daemon.settings.incarnation);
-    let outages = daemon.start_events(directory.path().into(), operators);
+    let Settings { node, incarnation, .. } = daemon.settings;
+    let outages = daemon.start_events(operators);
     daemon.start_probes(parts.holder_probe)?;
-    let store = directory.store();
     disk_space::watch(&store, report.clone())?;
-    let guarded = daemon.guard_settings(directory.path().to_owned(), parts.watchdog)?;
+    let guarded = daemon.guard_settings(parts.watchdog)?;
     let (pipe, guard) = guard::pipe::spawn(node, &guarded)?;
     let (address, listeners) =
-        address::spawn(directory, raft.clone(), dialer, parts.listeners, report.clone())?;
+        address::spawn(directory.clone(), raft.clone(), dialer, parts.listeners, report.clone())?;
+    daemon.keep_directory_current(&directory);
     let (fence, gate) = parts.fence.unzip();
     let (to_voters, voter) = daemon.to_voters(&address);
     let lease = daemon.start_lease(parts.fencing, gate, pipe, orders_reader, to_voters)?;
     let threads = match daemon.settings.role {
-        Role::Director => daemon.start_director(fence, guarded.data_dir, received_lists)?,
+        Role::Director => daemon.start_director(fence, received_lists)?,
         Role::Witness => Vec::new(),
     };
-    let (control, ending) =
-        daemon.control(daemon.view(address.clone()), Probe::new(&store), parts.unfit);
+    let (control, ending) = daemon.control(daemon.view(address), Probe::new(&store), parts.unfit);
     daemon.start_operator_tasks(&control, operators);
-    tokio::spawn(timing::save_changes(address.clone(), daemon.state.clone(), timing, run));
     let serving = daemon.serve(control.clone(), voter, ending, listeners, parts.socket, operators);
     let stopped = serving.stop.subscribe();
     let http =
@@ -138,7 +142,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     let recorder = daemon.recorder();
     let orders = daemon.orders;
     Ok(Running {
-        address,
+        directory,
         node,
         incarnation,
         raft,
@@ -179,6 +183,7 @@ fn pace(settings: &Settings, state: watch::Receiver<Arc<State>>) -> Pace {
 /// The handles and channels that the daemon's threads share.
 struct Daemon {
     settings: Settings,
+    data_dir: PathBuf,
     /// The timing when the daemon started. Later changes are not reflected here.
     timing: Timing,
     /// Where the fence is pinned, if this node has one.
@@ -201,13 +206,20 @@ struct Daemon {
 }
 
 impl Daemon {
-    fn guard_settings(
-        &self,
-        data_dir: PathBuf,
-        watchdog: Option<PathBuf>,
-    ) -> anyhow::Result<guard::Settings> {
+    /// Starts the tasks that save what the next start needs before it has read the log.
+    fn keep_directory_current(&self, directory: &DataDir) {
+        let Self { raft, dialer, .. } = self;
+        let run = (self.settings.node, self.settings.incarnation);
+        tokio::spawn(address::follow_peers(directory.clone(), paced(raft.state())));
+        tokio::spawn(dns::refresh(raft.clone(), dialer.clone(), directory.clone()));
+        tokio::spawn(incarnation::exit_if_superseded(raft.state(), run, directory.clone()));
+        tokio::spawn(certificate::renew_when_due(dialer.clone(), directory.clone(), raft.state()));
+        tokio::spawn(timing::save_changes(directory.clone(), self.state.clone(), self.timing, run));
+    }
+
+    fn guard_settings(&self, watchdog: Option<PathBuf>) -> anyhow::Result<guard::Settings> {
         Ok(guard::Settings {
-            data_dir,
+            data_dir: self.data_dir.clone(),
             daemon: i32::try_from(std::process::id()).context("converting the process ID")?,
             pin_dir: self.pin_dir.clone(),
             watchdog,
@@ -298,7 +310,7 @@ impl Daemon {
         events::Recorder { reporter: self.reporter.clone(), raft: self.raft.clone() }
     }
 
-    fn start_events(&self, data_dir: PathBuf, operators: &Handle) -> OutageRecorder {
+    fn start_events(&self, operators: &Handle) -> OutageRecorder {
         operators.spawn(events::run(events::Inputs {
             recorder: self.recorder(),
             governor: self.governor.clone(),
@@ -314,7 +326,7 @@ impl Daemon {
             open: self.channels.open.reader(),
             taken: self.channels.taken.reader(),
             own_report: self.own_report.clone(),
-            data_dir,
+            data_dir: self.data_dir.clone(),
             saved: Arc::default(),
         };
         operators.spawn(outages.clone().run());
@@ -375,8 +387,9 @@ impl Daemon {
             governor: self.governor.clone(),
             peers: Peers::new(self.dialer.clone(), self.raft.clone()),
             holder_calls: Default::default(),
-            identity: address.identity(),
+            identity: self.dialer.identity.clone(),
             address,
+            data_dir: self.data_dir.clone(),
             arbiter: self.cluster_file.as_ref().map(|file| file.arbiter.subscribe()),
             open: channels.open.reader(),
             lateness: channels.lateness.reader(),
