@@ -1,5 +1,27 @@
-//! Starts the daemon's tasks and threads, and connects them with channels.
+//! Starts the daemon's tasks and threads, and connects them with [channels](super::channels).
+//!
+//! Raft runs already. Every member adds these, in this file:
+//!
+//! - The **governor** grants leases, and **membership** changes the voters, while this member leads.
+//! - The **lease** thread renews this member's leases, and opens and closes the fence.
+//! - The **guard**, a second process, releases the leases if the daemon dies or hangs.
+//! - Tasks record this start, events and outages in the log, and look for clones and forks.
+//! - Tasks keep the addresses, the certificate and the timing in the data directory current.
+//! - **client-probes** tries the other members' VIPs, **holder-probe** answers a load balancer, and
+//!   **disk-reserve** keeps space for the log.
+//!
+//! A director also runs these, in [`director`]:
+//!
+//! - **kernel** binds the VIPs, **vrrp** sends adverts, and **cloud** moves cloud addresses.
+//! - **services** programs the virtual servers, and **health** checks their real servers.
+//! - **tracking** and **connectivity** find out whether this director can serve.
+//! - **handover**, **tickles** and **balanced-lists** look after connections when a VIP moves.
+//! - **notify** runs scripts, **migration** stops keepalived, and a task calls a pair's arbiter.
+//!
+//! Last, [`api`] starts the gRPC servers and **http**, and the tasks for alerts, reloads, reverts
+//! and automatic timing.
 
+mod api;
 mod director;
 
 use std::collections::BTreeMap;
@@ -14,37 +36,22 @@ use leasehold_model::{MemberReport, Role};
 use leasehold_node_core::lease::member::{self, Fencing};
 use leasehold_node_lease::holding::{self, Order};
 use leasehold_node_lease::{
-    LeaseService, Outages, ReportSender, ToLeader, ToVoters, VoterCalls, forks, governor,
-    membership,
+    Outages, ReportSender, ToLeader, ToVoters, VoterCalls, forks, governor, membership,
 };
-use leasehold_raft::identity::{Directory, RefusalLog, Settings};
+use leasehold_raft::identity::{Directory, Settings};
 use leasehold_raft::lease::{Profile, Timing};
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::State;
 use leasehold_raft::store::Probe;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 
 use super::channels::Channels;
 use super::start::Http;
-use super::stop::{Running, Serving};
-use crate::api::alerts::{self, AlertSender};
-use crate::api::grpc::config::file::{LocalFile, follow, reload};
-use crate::api::grpc::config::watch::{MAX_WATCHERS, Watchers};
-use crate::api::grpc::config::{ConfigService, confirm};
-use crate::api::grpc::control::ControlService;
-use crate::api::grpc::forwarding::Forwarder;
-use crate::api::grpc::members::admission::{AdmissionService, MAX_CONCURRENT_JOINS};
-use crate::api::grpc::transport::author::Authors;
-use crate::api::grpc::transport::serve::{self, Services};
-use crate::api::grpc::transport::standard_services;
-use crate::api::peers::Peers;
-use crate::api::status::state_dump;
-use crate::api::status::view::View;
-use crate::api::timing::ClusterTiming;
-use crate::api::timing::change::tune;
-use crate::api::{http, metrics};
+use super::stop::Running;
+use crate::api::grpc::config::file::LocalFile;
+use crate::api::http;
 use crate::director::guard::pipe::GuardPipe;
 use crate::director::tickles::exchange::ListReceiver;
 use crate::director::{guard, lease, own_real_servers};
@@ -331,186 +338,5 @@ impl Daemon {
         };
         operators.spawn(outages.clone().run());
         outages
-    }
-
-    /// Starts the tasks that inform an operator, or change the cluster as one would.
-    fn start_operator_tasks(&self, control: &ControlService, operators: &Handle) {
-        let ControlService { view, config, timing, alerts, watching, .. } = control;
-        operators.spawn(state_dump::on_signal(view.clone()));
-        operators.spawn(tune(timing.clone()));
-        operators.spawn(alerts::run(alerts.clone(), self.state.clone(), watching.stopping.clone()));
-        operators.spawn(reload::on_sighup(config.clone()));
-        if view.is_director {
-            operators.spawn(confirm::revert_when_due(self.raft.clone(), self.settings.incarnation));
-        }
-        let Some(file) = self.cluster_file.clone() else { return };
-        let settings = self.settings.clone();
-        let report = self.report.clone();
-        operators.spawn(crate::member::secret::watch(file.path.clone(), settings, report));
-        operators.spawn(follow::run(config.clone(), file, self.report.clone()));
-    }
-
-    fn start_http(
-        &self,
-        http: Http,
-        control: ControlService,
-        store: PathBuf,
-        mut stopped: watch::Receiver<bool>,
-    ) -> anyhow::Result<Thread> {
-        let sources = metrics::Sources {
-            view: control.view,
-            store,
-            pin_dir: self.pin_dir.clone(),
-            tallies: self.channels.tallies.reader(),
-            tracked: self.channels.tracked.reader(),
-            keepalived_names: http.keepalived_names,
-        };
-        let routes = http::Routes::new(sources, self.holder_probe(), control.watching.stopping);
-        thread::spawn("http", async move || {
-            // HTTP is unauthenticated, so its clients must not take CPU time from heartbeats.
-            priority::lower_thread();
-            tokio::select! {
-                () = http::run(http.address, routes) => {}
-                _ = stopped.wait_for(|stop| *stop) => {}
-            }
-        })
-    }
-
-    fn view(&self, address: address::Handle) -> View {
-        let channels = &self.channels;
-        View {
-            node: self.settings.node,
-            name: self.settings.name.clone(),
-            incarnation: self.settings.incarnation,
-            is_director: self.settings.role == Role::Director,
-            raft: self.raft.clone(),
-            governor: self.governor.clone(),
-            peers: Peers::new(self.dialer.clone(), self.raft.clone()),
-            holder_calls: Default::default(),
-            identity: self.dialer.identity.clone(),
-            address,
-            data_dir: self.data_dir.clone(),
-            arbiter: self.cluster_file.as_ref().map(|file| file.arbiter.subscribe()),
-            open: channels.open.reader(),
-            lateness: channels.lateness.reader(),
-            health: channels.health.reader(),
-            reasons: channels.reasons.reader(),
-            check_results: channels.check_results.clone(),
-            tracked_results: channels.tracked_results.clone(),
-            no_quorum: channels.no_quorum.reader(),
-            liveness: channels.liveness.reader(),
-            paths: channels.paths.reader(),
-            outages: self.outages.clone(),
-            outbox: self.reporter.outbox(),
-            loads: channels.loads.reader(),
-            vrrp: channels.vrrp.reader(),
-            own_report: self.own_report.clone(),
-        }
-    }
-
-    /// Builds the control service, and the sender that notifies it when the daemon stops.
-    fn control(
-        &self,
-        view: View,
-        disk: Probe,
-        unfit: BTreeMap<Profile, String>,
-    ) -> (ControlService, watch::Sender<bool>) {
-        let Self { raft, dialer, .. } = self;
-        let (ending, ends) = watch::channel(false);
-        let seats = Arc::new(Semaphore::new(MAX_WATCHERS));
-        let peers = view.peers.clone();
-        let forwarder = Forwarder { raft: raft.clone(), view: view.clone(), peers: peers.clone() };
-        let timing = ClusterTiming {
-            node: self.settings.node,
-            name: self.settings.name.clone(),
-            raft: raft.clone(),
-            peers: peers.clone(),
-            lateness: self.channels.lateness.reader(),
-            claim_time: self.channels.claim_time.reader(),
-            disk,
-            last_disk_test: Arc::default(),
-            unfit,
-        };
-        let config = ConfigService {
-            raft: raft.clone(),
-            view: view.clone(),
-            peers: peers.clone(),
-            forwarder: forwarder.clone(),
-            timing: timing.clone(),
-            file: self.cluster_file.clone(),
-            writers: Arc::default(),
-            tracked: self.channels.tracked.reader(),
-            sources: dialer.sources.clone(),
-            pace: self.pace.clone(),
-        };
-        let delivery = self.delivery.clone();
-        let control = ControlService {
-            watching: Watchers { state: raft.state(), stopping: ends, permits: seats },
-            alerts: AlertSender { view: view.clone(), peers: peers.clone(), delivery },
-            raft: raft.clone(),
-            view,
-            identity: dialer.identity.clone(),
-            peers,
-            authors: Authors::default(),
-            forwarder,
-            config,
-            timing,
-        };
-        (control, ending)
-    }
-
-    /// Starts the gRPC servers: the TLS port for peers and operators, and the Unix socket for
-    /// operators.
-    fn serve(
-        &self,
-        control: ControlService,
-        voter: VoterCalls,
-        ending: watch::Sender<bool>,
-        listeners: mpsc::Receiver<TcpListener>,
-        socket: UnixListener,
-        operators: &Handle,
-    ) -> Serving {
-        let Self { dialer, .. } = self;
-        let raft = self.raft.clone();
-        let governor = self.governor.clone();
-        let identity = dialer.identity.clone();
-        let services = Services {
-            state: raft.state(),
-            lease: LeaseService {
-                raft: raft.clone(),
-                governor,
-                voter,
-                outages: self.outages.clone(),
-            },
-            lists: self.list_receiver.clone(),
-            admission: AdmissionService {
-                raft: raft.clone(),
-                dialer: dialer.clone(),
-                settings: self.settings.clone(),
-                cluster_file: self.cluster_file.as_ref().map(|file| file.path.clone()),
-                refusals: RefusalLog::default(),
-                join_permits: Semaphore::new(MAX_CONCURRENT_JOINS),
-            },
-            control: control.clone(),
-            operators: operators.clone(),
-            raft: raft.clone(),
-        };
-        let (stop, stopped) = watch::channel(false);
-        let wait = |mut stopped: watch::Receiver<bool>| async move {
-            // A dropped sender also means stop.
-            let _ = stopped.wait_for(|stop| *stop).await;
-        };
-        let peers_stop = wait(stopped.clone());
-        let local_stop = wait(stopped);
-        let health = {
-            let polled = raft.clone();
-            let paced = raft.clone();
-            standard_services::health(move || polled.has_leader(), move |span| paced.pause(span))
-        };
-        let local = operators.spawn(serve::local(socket, control, health.clone(), local_stop));
-        let peers = tokio::spawn(async move {
-            serve::peers(listeners, identity, services, health, peers_stop).await
-        });
-        Serving { peers, local, stop, stopping: ending }
     }
 }
