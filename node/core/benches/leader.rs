@@ -16,34 +16,39 @@ mod fixtures;
 use std::time::Instant;
 
 use leasehold_model::GroupId;
+use leasehold_node_core::lease;
 use leasehold_node_core::lease::leader::{
     Contact, Leader, LeaderCommand, Leases, Reply, ReportMessage, Settled,
 };
 use leasehold_raft_core::state::Command;
-use site::{DS1, DS2, LeaderWithDirectors};
+use site::{DS1, DS2, DS3, LeaderWithDirectors};
 
 const ROUNDS: usize = 20;
 
 fn main() {
     // Cargo passes `--bench`.
     let count = std::env::args().skip(1).find_map(|word| word.parse().ok()).unwrap_or(3000);
-    let site = LeaderWithDirectors::new(count);
     println!("{count} instances on three directors; µs, median and longest of {ROUNDS}");
-    report(&site, "every director renews", |site| site.run(1));
-    report(&site, "one instance is to move", |site| {
+    report(count, "every director reports", |site| {
+        for node in [DS1, DS2, DS3] {
+            site.report(node, site.now, site.state.applied, site.daemons[&node].report.clone());
+            site.settle();
+        }
+    });
+    report(count, "one instance is to move", |site| {
         site.commit(Command::Pin { group: GroupId(1), node: DS2 });
         site.settle();
         assert_eq!(site.state.leases[&GroupId(1)].handover, Some(DS2));
     });
-    report(&site, "a guard releases a third of them", |site| {
+    report(count, "a guard releases a third of them", |site| {
         site.kill(DS1);
         assert!(site.state.leases.values().all(|lease| lease.holder != Some(DS1)));
     });
 }
 
-fn report(site: &LeaderWithDirectors, name: &str, event: impl Fn(&mut LeaderWithDirectors)) {
+fn report(instances: usize, name: &str, event: impl Fn(&mut LeaderWithDirectors)) {
     let mut took = [(); ROUNDS].map(|()| {
-        let mut site = site.clone();
+        let mut site = LeaderWithDirectors::new(instances);
         let begun = Instant::now();
         event(&mut site);
         begun.elapsed().as_micros()

@@ -2,18 +2,21 @@
 
 use leasehold_model::MemberReport;
 use leasehold_node_config::document::parse_toml;
-use leasehold_raft_core::lease::Profile;
+use leasehold_raft_core::lease::{Clearance, Profile, Promise, RenewalId};
 use leasehold_raft_core::state::{Claim, Command, Entry, FORMAT};
 
 use super::*;
 
 const NODE: NodeId = NodeId(1);
+const VOTER: NodeId = NodeId(2);
 const GROUP: GroupId = GroupId(1);
 
 struct Bench {
     member: Member,
     state: State,
     now: BootNanos,
+    /// When the member sent its last renewal.
+    renewed: BootNanos,
 }
 
 impl Bench {
@@ -22,13 +25,15 @@ impl Bench {
         let (name, timing) = ("ds1".to_owned(), Timing::profile(Profile::Relaxed));
         let settings = Settings { node: NODE, name: name.clone(), incarnation: 1, timing, fencing };
         let now = BootNanos(1_000_000_000);
-        let mut bench =
-            Self { member: Member::new(settings, Fenced::new()), state: State::default(), now };
+        let member = Member::new(settings, Fenced::new());
+        let state = State { voters: vec![[NODE, VOTER].into()], ..State::default() };
+        let mut bench = Self { member, state, now, renewed: BootNanos::default() };
         let found = Command::Found { cluster: "c".to_owned(), name, address: String::new() };
-        assert_eq!(bench.apply(found), "renew@0", "it has not applied its start");
+        assert_eq!(bench.apply(found), "report@0", "it has not applied its start");
+        bench.apply(Command::RenewWithVoters);
         assert_eq!(
             bench.apply(Command::Started { node: NODE, incarnation: 1, format: FORMAT }),
-            "renew@2"
+            "report@3"
         );
         assert_eq!(bench.configure("192.0.2.1"), "fence:1 bind:0");
         bench.programmed();
@@ -38,9 +43,9 @@ impl Bench {
             replaces: Epoch(0),
             cause: Cause::Created,
         };
-        assert_eq!(bench.apply(grant), "renew@4", "a grant alone opens nothing");
-        bench.member.handle_answer(bench.now, Some(vec![(GROUP, Epoch(4))]), bench.now);
-        assert_eq!(bench.commands(), "open show bind:1");
+        assert_eq!(bench.apply(grant), "", "a grant alone opens nothing");
+        assert_eq!(bench.renewed, bench.now);
+        assert_eq!(bench.promise(), "open show bind:1 report@5");
         bench.programmed();
         bench
     }
@@ -76,6 +81,15 @@ impl Bench {
         self.commands()
     }
 
+    /// The other voter replies to the last renewal.
+    fn promise(&mut self) -> String {
+        let renewal =
+            RenewalId { incarnation: self.member.settings.incarnation, sent: self.renewed };
+        let promise = Promise { renewal, must_know: 0, clearance: Clearance::default() };
+        self.member.handle_promise(VOTER, &promise, self.now);
+        self.wait(Duration::ZERO)
+    }
+
     fn programmed(&mut self) -> String {
         self.member.handle_programmed(self.member.desired.serial, self.now);
         self.commands()
@@ -98,22 +112,33 @@ impl Bench {
     }
 
     /// The pending commands as text. `:N` is a number of addresses, and `@N` is the reported log
-    /// index.
+    /// index. Renewals are only noted, since their place among the commands does not matter.
     fn commands(&mut self) -> String {
-        let word = |command| match command {
-            MemberCommand::Kernel(KernelCommand::Fence(vips)) => format!("fence:{}", vips.len()),
-            MemberCommand::Kernel(KernelCommand::Bind(desired)) => {
-                format!("bind:{}", desired.bindings().count())
-            }
-            MemberCommand::Kernel(KernelCommand::Open(_)) => "open".to_owned(),
-            MemberCommand::Kernel(KernelCommand::Close { .. }) => "close".to_owned(),
-            MemberCommand::Kernel(KernelCommand::Show(_)) => "show".to_owned(),
-            MemberCommand::Kernel(KernelCommand::HandOver(_)) => "hand-over".to_owned(),
-            MemberCommand::Renew { .. } => unreachable!("this cluster renews with the leader"),
-            MemberCommand::Report { programmed, .. } => format!("renew@{programmed}"),
-            MemberCommand::Release { .. } => "release".to_owned(),
-        };
-        std::iter::from_fn(|| self.member.poll_command()).map(word).collect::<Vec<_>>().join(" ")
+        let mut words = Vec::new();
+        while let Some(command) = self.member.poll_command() {
+            words.push(match command {
+                MemberCommand::Kernel(KernelCommand::Fence(vips)) => {
+                    format!("fence:{}", vips.len())
+                }
+                MemberCommand::Kernel(KernelCommand::Bind(desired)) => {
+                    format!("bind:{}", desired.bindings().count())
+                }
+                MemberCommand::Kernel(KernelCommand::Open(_)) => "open".to_owned(),
+                MemberCommand::Kernel(KernelCommand::Close { .. }) => "close".to_owned(),
+                MemberCommand::Kernel(KernelCommand::Show(_)) => "show".to_owned(),
+                MemberCommand::Kernel(KernelCommand::HandOver(_)) => "hand-over".to_owned(),
+                MemberCommand::Renew { renewal, .. } => {
+                    self.renewed = renewal.id.sent;
+                    continue;
+                }
+                MemberCommand::Report { sent, programmed, .. } => {
+                    self.member.handle_answer(sent, Some(Leases::new()), self.now);
+                    format!("report@{programmed}")
+                }
+                MemberCommand::Release { .. } => "release".to_owned(),
+            });
+        }
+        words.join(" ")
     }
 }
 
@@ -207,6 +232,7 @@ fn a_release_carries_the_cause_of_the_requested_handover() {
     let mut bench = Bench::holding(Fencing::Program);
     let lease = bench.state.leases.get_mut(&GROUP).unwrap();
     (lease.handover, lease.cause) = (Some(NodeId(2)), Cause::Drained);
+    bench.state.applied += 1;
     bench.member.handle_applied(Arc::new(bench.state), bench.now);
     let mut commands = std::iter::from_fn(|| bench.member.poll_command());
     let is_drained =
@@ -220,8 +246,9 @@ fn the_cause_of_a_release_does_not_outlive_its_epoch() {
     let mut bench = Bench::holding(Fencing::Program);
     bench.member.handle_surrender(&[(GROUP, Cause::Yielded)], bench.now);
     let cause = Cause::Yielded;
-    bench.apply(Command::Release { group: GROUP, epoch: Epoch(4), next: Some(NODE), cause });
+    bench.apply(Command::Release { group: GROUP, epoch: Epoch(5), next: Some(NODE), cause });
     bench.state.leases.get_mut(&GROUP).unwrap().handover = Some(NodeId(2));
+    bench.state.applied += 1;
     bench.member.handle_applied(Arc::new(bench.state), bench.now);
     let mut commands = std::iter::from_fn(|| bench.member.poll_command());
     assert!(
@@ -237,22 +264,24 @@ fn a_restarted_member_opens_no_lease_of_its_earlier_start() {
     bench.member = Member::new(settings, Fenced::new());
     bench.member.handle_applied(Arc::new(bench.state.clone()), bench.now);
     assert_eq!(bench.member.holder.leases().count(), 0);
-    bench.member.handle_answer(bench.now, Some(vec![(GROUP, Epoch(4))]), bench.now);
-    assert!(!bench.commands().contains("open"));
+    assert!(!bench.promise().contains("open"));
+    let started = bench.apply(Command::Started { node: NODE, incarnation: 2, format: FORMAT });
+    assert_eq!(bench.renewed, bench.now);
+    assert!(!started.contains("open") && !bench.promise().contains("open"));
 }
 
 #[test]
-fn without_a_fence_a_renewal_reports_only_what_the_kernel_has_carried_out() {
-    let renew = |bench: &mut Bench| {
+fn without_a_fence_a_report_has_only_what_the_kernel_has_carried_out() {
+    let report = |bench: &mut Bench| {
         bench.now = bench.now.after(Duration::from_millis(1));
         bench.member.report_now(bench.now);
         bench.commands()
     };
     let mut bench = Bench::holding(Fencing::Lifetime);
     bench.configure("192.0.2.2");
-    assert_eq!(renew(&mut bench), "renew@4");
+    assert_eq!(report(&mut bench), "report@5");
     bench.programmed();
-    assert_eq!(renew(&mut bench), "renew@5");
+    assert_eq!(report(&mut bench), "report@6");
 }
 
 #[test]

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use leasehold_model::{ClientCheck, ClientFailure, Code, Config, Instance, SyncGroup};
-use leasehold_raft_core::state::{CLIENT_RECORDS, LINEAGE, PauseChange, UNPROVEN_DIRECTORS};
+use leasehold_raft_core::state::{
+    CLIENT_RECORDS, FORMAT, LINEAGE, PauseChange, UNPROVEN_DIRECTORS,
+};
 
 use super::*;
 use crate::host::client_probes::{ClientProbes, Outcome};
@@ -36,7 +38,7 @@ impl Checked {
 
     /// The check has passed on ds1 for a few seconds.
     fn serving() -> Self {
-        let mut checked = Self::start(1, CLIENT_RECORDS, &[]);
+        let mut checked = Self::start(1, FORMAT, &[]);
         assert_eq!((checked.run(3), checked.holder()), (vec![], DS1));
         checked
     }
@@ -91,8 +93,7 @@ impl Checked {
             if self.holder() != before {
                 moves.push((round / 2, self.holder()));
                 // An election follows, as it does when the leader gets the lease.
-                let LeaderWithDirectors { leader, now, .. } = &mut self.site;
-                leader.handle_leadership(leader.term.map(|term| term + 1), *now);
+                self.site.lead(self.site.leader.term.map(|term| term + 1));
             }
         }
         moves
@@ -153,7 +154,7 @@ fn a_director_is_unproven_until_the_check_passes_on_it_whether_or_not_it_restart
         site.closed = vec![DS1];
         assert_eq!((site.run(70), names_ds1(&site)), (vec![DS2], true));
         assert_eq!(site.site.state.format(), format);
-        site.site.commit(Command::Started { node: DS1, incarnation: 2, format });
+        site.site.restart(DS1, format);
         assert_eq!((site.run(3), names_ds1(&site)), (vec![], is_remembered));
         site.closed.clear();
         for node in [DS1, DS2] {
@@ -166,7 +167,7 @@ fn a_director_is_unproven_until_the_check_passes_on_it_whether_or_not_it_restart
 
 #[test]
 fn a_director_that_fails_the_check_during_a_pause_is_unproven_too() {
-    let mut site = Checked::start(1, UNPROVEN_DIRECTORS, &[]);
+    let mut site = Checked::start(1, FORMAT, &[]);
     site.run(3);
     let (duration_ms, (author, message)) = (100_000, Default::default());
     site.site.commit(Command::Pause(PauseChange::Begin { duration_ms, author, message }));
@@ -212,10 +213,7 @@ fn any_director_that_recovers_is_found_despite_restarts() {
         site.closed = ALL.into();
         for seconds in [6, 600] {
             site.run(seconds);
-            let LeaderWithDirectors { leader, state, now, .. } = &mut site.site;
-            *leader = Leader::new(DS3, leader.timing, *now);
-            leader.handle_applied(state.clone(), *now);
-            leader.handle_leadership(Some(1), *now);
+            site.site.restart_leader(1);
             site.probes.clear();
         }
         site.closed.retain(|node| *node != repaired);
@@ -286,7 +284,7 @@ fn a_check_that_has_never_passed_gets_one_round_and_leaves_tracking_on() {
 #[test]
 fn a_first_start_behind_a_closed_port_becomes_healthy_by_itself() {
     for can_check in [true, false] {
-        let mut site = Checked::start(1, CLIENT_RECORDS, &ALL);
+        let mut site = Checked::start(1, FORMAT, &ALL);
         assert_eq!(site.run(30), [DS2, DS3, DS1]);
         (site.closed, site.can_check) = (vec![], can_check);
         assert_eq!((site.run(55), site.verdict()), (vec![], HealthVerdict::Degraded));
@@ -297,7 +295,7 @@ fn a_first_start_behind_a_closed_port_becomes_healthy_by_itself() {
 
 #[test]
 fn a_sync_group_has_passed_only_if_all_its_checks_have() {
-    let mut site = Checked::start(2, CLIENT_RECORDS, &[]);
+    let mut site = Checked::start(2, FORMAT, &[]);
     site.configure(|config| {
         config.instances.get_mut("V1").unwrap().client_check = Some(ClientCheck::Port(88));
         let members = ["V0", "V1"].map(str::to_owned).into();

@@ -1,7 +1,7 @@
 //! ds2 has yet to serve with the cluster, and has keepalived. ds3 has none.
 
 use leasehold_model::ForeignRouter;
-use leasehold_raft_core::state::{Entry, LEFT_VIPS};
+use leasehold_raft_core::state::{Entry, FORMAT, LEFT_VIPS};
 
 use super::*;
 
@@ -18,11 +18,11 @@ impl LeaderWithDirectors {
 
     /// All members read `format`. ds1 has stopped, and ds2 has found that keepalived serves.
     fn left_to_keepalived(format: u8) -> Self {
-        let mut site = Self::new(1);
+        let mut site = Self::with_witnesses();
         Arc::make_mut(&mut site.state).members.values_mut().for_each(|own| own.format = format);
         site.commit(Command::Unpin { group: GROUP });
         site.find_keepalived(true, true);
-        site.directors.remove(&DS1);
+        site.daemons.remove(&DS1);
         site.run(5 * TTL);
         site
     }
@@ -32,7 +32,7 @@ impl LeaderWithDirectors {
 fn no_director_gets_a_free_group_until_keepalived_lets_go() {
     let mut site = LeaderWithDirectors::new(1);
     site.find_keepalived(true, false);
-    site.directors.remove(&DS1);
+    site.daemons.remove(&DS1);
     site.run(2 * TTL);
     assert_eq!(site.state.leases[&GROUP].holder, None, "the stale lease has ended");
     site.find_keepalived(true, true);
@@ -55,7 +55,7 @@ fn a_holder_loses_nothing_to_keepalived() {
 fn a_director_that_never_finds_out_does_not_hold_up_the_others() {
     let mut site = LeaderWithDirectors::new(1);
     site.find_keepalived(true, false);
-    site.directors.remove(&DS1);
+    site.daemons.remove(&DS1);
     site.run(5 * TTL);
     let grant = site.state.journal.moves().find(|(_, moved)| moved.cause == Cause::Expired);
     assert_eq!(grant.unwrap().1.to.as_deref(), Some("ds3"));
@@ -63,9 +63,9 @@ fn a_director_that_never_finds_out_does_not_hold_up_the_others() {
 
 #[test]
 fn without_the_director_that_found_keepalived_the_others_must_find_the_vip_unused() {
-    let mut site = LeaderWithDirectors::left_to_keepalived(LEFT_VIPS);
+    let mut site = LeaderWithDirectors::left_to_keepalived(FORMAT);
     assert_eq!(site.state.format(), LEFT_VIPS);
-    site.directors.remove(&DS2);
+    site.daemons.remove(&DS2);
     let applied = site.state.applied;
     site.run(10 * TTL);
     for (listens, in_use) in [(true, false), (true, true)] {
@@ -83,7 +83,7 @@ fn a_director_beside_keepalived_decides_unless_its_link_is_down_or_another_gets_
     for (is_up, is_answered, server) in
         [(true, false, Some(DS2)), (false, false, None), (true, true, None)]
     {
-        let mut site = LeaderWithDirectors::left_to_keepalived(LEFT_VIPS);
+        let mut site = LeaderWithDirectors::left_to_keepalived(FORMAT);
         site.probe(DS3, true, is_answered);
         site.run(1);
         site.find_keepalived(false, false);
@@ -95,7 +95,7 @@ fn a_director_beside_keepalived_decides_unless_its_link_is_down_or_another_gets_
 
 #[test]
 fn the_record_of_keepalived_outlasts_a_recovery_but_not_its_vip() {
-    let site = LeaderWithDirectors::left_to_keepalived(LEFT_VIPS);
+    let site = LeaderWithDirectors::left_to_keepalived(FORMAT);
     let mut state = State::clone(&site.state).recovered(DS3, "new").unwrap();
     let empty = Command::Apply { config: Arc::default(), if_revision: None, note: None };
     for (command, left) in [(Command::Unpin { group: GROUP }, 1), (empty, 0)] {

@@ -8,30 +8,52 @@ mod revocations;
 mod shares;
 mod site;
 mod timing;
+mod via_leader;
 
 use std::time::Duration;
 
 use leasehold_raft_core::state::Command;
 
 use super::*;
-use site::{DS1, DS2, DS3, Director, LeaderWithDirectors, TICK};
+use crate::lease::member::Fencing;
+use site::{DS1, DS2, DS3, Daemon, LeaderWithDirectors, TICK};
 
 const GROUP: GroupId = GroupId(1);
 const TTL: u32 = 10;
 
 impl LeaderWithDirectors {
-    fn director(&mut self, node: NodeId) -> &mut Director {
-        self.directors.get_mut(&node).unwrap()
+    /// Two witnesses keep a quorum while two directors are lost.
+    fn with_witnesses() -> Self {
+        Self::with(1, 2, Fencing::Program)
+    }
+
+    fn restart_leader(&mut self, term: u64) {
+        self.leader = Leader::new(DS3, self.leader.timing, self.now);
+        self.leader.handle_applied(self.state.clone(), self.now);
+        self.leader.handle_liveness(self.liveness.clone(), self.now);
+        self.lead(Some(term));
+    }
+
+    /// Restarts the daemon of `node` as a version that reads `format`.
+    fn restart(&mut self, node: NodeId, format: u8) {
+        let report = self.director(node).report.clone();
+        self.kill(node);
+        let incarnation = self.state.members[&node].incarnation + 1;
+        self.commit(Command::Started { node, incarnation, format });
+        let mut daemon = Daemon::start(node, &self.state, Fencing::Program);
+        daemon.report = report;
+        self.daemons.insert(node, daemon);
+    }
+
+    fn director(&mut self, node: NodeId) -> &mut Daemon {
+        self.daemons.get_mut(&node).unwrap()
     }
 
     fn server(&self) -> Option<NodeId> {
-        self.directors
-            .iter()
-            .find(|(_, director)| !director.confirmed.is_empty())
-            .map(|(node, _)| *node)
+        self.daemons.iter().find(|(_, director)| !director.open.is_empty()).map(|(node, _)| *node)
     }
 
-    /// Runs `ticks` ticks, and counts the ticks in which no director had a confirmed lease.
+    /// Runs `ticks` ticks, and counts the ticks in which no director had an open lease.
     fn outage_in(&mut self, ticks: u32) -> u32 {
         let tick = |_| {
             self.run(1);
@@ -52,10 +74,12 @@ impl LeaderWithDirectors {
 
 #[test]
 fn a_director_whose_log_hangs_misses_one_grant_and_gets_no_second() {
-    let mut site = LeaderWithDirectors::new(1);
+    let mut site = LeaderWithDirectors::with_witnesses();
     site.director(DS2).delay = Duration::MAX;
     site.kill(DS1);
-    assert!(site.outage_in(60 * TTL) <= TTL + 2);
+    // The voters suspect ds2 after one ttl, and then wait out their promises to it.
+    let outage = site.outage_in(60 * TTL);
+    assert!(outage <= 2 * TTL + 2, "{outage}");
     assert_eq!(site.server(), Some(DS3));
     assert!(!site.leader.standings().members[&DS2].is_ready, "nor is it offered the leadership");
     let text = site.leader.explain(GROUP, site.now, 0).unwrap().to_string();
@@ -78,21 +102,20 @@ fn a_slow_director_gets_grants_less_and_less_often() {
 #[test]
 fn a_director_that_waits_out_two_revocations_is_not_slow() {
     let mut site = LeaderWithDirectors::new(1);
-    site.commit(Command::RenewWithVoters);
-    site.run(TTL);
-    site.director(DS1).delay = Duration::MAX;
     for next in [Some(DS2), Some(DS1)] {
         let epoch = site.state.leases[&GROUP].epoch;
         site.commit(Command::Release { group: GROUP, epoch, next, cause: Cause::Expired });
+        site.run(TTL - 2);
     }
-    site.run(TTL + 3);
+    assert!(site.leader.has_uncleared_revocation());
     let lag = |site: &LeaderWithDirectors| site.leader.reports.get(DS1).unwrap().lag;
     assert_eq!(lag(&site), Lag::None);
-    let cleared = Liveness { cleared: site.state.applied, ..Liveness::default() };
-    site.leader.handle_liveness(cleared, site.now);
-    site.director(DS1).delay = Duration::ZERO;
-    site.run(2);
-    assert_eq!((site.state.leases[&GROUP].holder, lag(&site)), (Some(DS1), Lag::None));
+    let applied = site.state.applied;
+    for _ in 0..TTL {
+        site.run(1);
+        assert_eq!(lag(&site), Lag::None);
+    }
+    assert_eq!((site.server(), site.state.applied), (Some(DS1), applied));
 }
 
 #[test]
@@ -176,9 +199,9 @@ fn a_leader_that_stalled_expires_no_lease() {
     let before = site.state.leases.clone();
     site.now = site.now.after(TICK * TTL * 5);
     // The renewals of the other directors arrive before the holder's.
-    let holder = site.directors.remove(&DS1).unwrap();
+    let holder = site.daemons.remove(&DS1).unwrap();
     site.run(2);
-    site.directors.insert(DS1, holder);
+    site.daemons.insert(DS1, holder);
     site.run(2 * TTL);
     assert_eq!(site.state.leases, before);
 }
@@ -189,10 +212,7 @@ fn a_thousand_leases_move_in_two_entries() {
     let before = site.state.applied;
     site.kill(DS1);
     site.run(2);
-    assert_eq!(
-        site.directors.values().map(|director| director.confirmed.len()).sum::<usize>(),
-        3000
-    );
+    assert_eq!(site.daemons.values().map(|director| director.open.len()).sum::<usize>(), 3000);
     assert_eq!(site.state.applied - before, 2);
 }
 
@@ -230,7 +250,7 @@ fn directors_that_back_off_learn_from_the_log_that_the_holder_is_gone() {
             "EACCES",
         );
     }
-    site.directors.remove(&DS1);
+    site.daemons.remove(&DS1);
     site.run(TTL - 1);
     assert_eq!(site.state.leases[&GROUP].holder, Some(DS1), "its lease is not over");
     let before = site.state.applied;
@@ -242,10 +262,9 @@ fn directors_that_back_off_learn_from_the_log_that_the_holder_is_gone() {
 fn a_report_that_was_overtaken_is_ignored() {
     let mut site = LeaderWithDirectors::new(1);
     site.impair(DS1);
-    let (sent, programmed) = (site.now.before(TICK), site.state.applied);
-    let content = Box::new(site.director(DS2).report.clone());
-    let healthy = ReportMessage { sent, leases: vec![], programmed, content };
-    site.leader.handle_report(0, DS1, healthy, Contact { answers: true, votes: true }, site.now);
+    let sent = site.leader.reports.get(DS1).unwrap().sent.before(TICK);
+    let healthy = site.director(DS2).report.clone();
+    site.report(DS1, sent, site.state.applied, healthy);
     site.settle();
     assert_eq!(site.state.leases[&GROUP].handover, None);
 }

@@ -22,7 +22,8 @@ fn a_grant_that_was_decided_earlier_overtakes_a_pin() {
     site.commit(Command::Grant { group: GROUP, holder: DS1, replaces, cause: Cause::Created });
     assert_eq!(first.outcome(&site.state), Some(PinOutcome::Overtaken));
     let second = pin(&mut site, DS2);
-    site.run(TTL);
+    // The grant has revoked a lease, which the voters wait out first.
+    site.run(2 * TTL);
     assert_eq!(second.outcome(&site.state), Some(PinOutcome::Arrived));
 }
 

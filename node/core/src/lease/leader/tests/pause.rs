@@ -26,10 +26,10 @@ impl LeaderWithDirectors {
 #[test]
 fn a_new_leader_counts_the_time_in_which_it_followed() {
     let mut site = LeaderWithDirectors::new(1);
-    site.leader.handle_leadership(None, site.now);
+    site.lead(None);
     site.pause(200);
     site.run(120);
-    site.leader.handle_leadership(Some(2), site.now);
+    site.lead(Some(2));
     site.assert_pause_ends_in(80);
 }
 
@@ -38,9 +38,7 @@ fn a_restarted_leader_goes_on_from_the_last_countdown() {
     let mut site = LeaderWithDirectors::new(1);
     site.pause(200);
     site.run(120);
-    site.leader = Leader::new(DS3, site.leader.timing, site.now);
-    site.leader.handle_applied(site.state.clone(), site.now);
-    site.leader.handle_leadership(Some(2), site.now);
+    site.restart_leader(2);
     site.assert_pause_ends_in(100);
 }
 

@@ -10,7 +10,7 @@ const ALL: [NodeId; 3] = [DS1, DS2, DS3];
 /// A site in which instance V0 is shared. On the directors in `routed`, V0's interface has no
 /// neighbours.
 fn sharing(routed: &[NodeId]) -> LeaderWithDirectors {
-    let mut site = LeaderWithDirectors::new(1);
+    let mut site = LeaderWithDirectors::with_witnesses();
     for node in routed {
         site.director(*node).report.without_neighbours.insert("eth0".to_owned());
     }
@@ -22,16 +22,15 @@ fn sharing(routed: &[NodeId]) -> LeaderWithDirectors {
 }
 
 impl LeaderWithDirectors {
-    /// Runs until placement is stable, and returns the directors with a confirmed lease. Asserts
+    /// Runs until placement is stable, and returns the directors with an open lease. Asserts
     /// that the log names the same holders and gets no further entries.
     fn servers(&mut self) -> Vec<NodeId> {
         self.run(2 * TTL);
         let applied = self.state.applied;
         self.run(TTL);
         assert_eq!(self.state.applied, applied);
-        let confirmed =
-            self.directors.iter().filter(|(_, director)| !director.confirmed.is_empty());
-        let servers: Vec<NodeId> = confirmed.map(|(node, _)| *node).collect();
+        let open = self.daemons.iter().filter(|(_, director)| !director.open.is_empty());
+        let servers: Vec<NodeId> = open.map(|(node, _)| *node).collect();
         assert_eq!(
             Vec::from_iter(self.state.leases.values().filter_map(|lease| lease.holder)),
             servers
@@ -75,14 +74,14 @@ fn every_director_serves_unless_its_interface_has_neighbours() {
 fn a_director_that_fails_leaves_and_the_others_keep_their_leases() {
     let mut site = sharing(&ALL);
     assert_eq!(site.servers(), ALL);
-    let kept = site.director(DS3).confirmed.clone();
+    let kept = site.director(DS3).open.clone();
     site.kill(DS1);
-    let unreachable = site.directors.remove(&DS2).unwrap();
+    let unreachable = site.daemons.remove(&DS2).unwrap();
     assert_eq!(site.servers(), [DS3]);
-    site.directors.insert(DS2, unreachable);
+    site.daemons.insert(DS2, unreachable);
     site.drain(DS1, true);
     assert_eq!(site.servers(), [DS2, DS3]);
-    assert_eq!(site.director(DS3).confirmed, kept);
+    assert_eq!(site.director(DS3).open, kept);
 }
 
 #[test]
@@ -120,10 +119,10 @@ fn an_impaired_director_stays_until_a_healthy_director_has_checked_the_same_serv
     site.run(TTL);
     site.impair(DS1);
     site.run(TTL);
-    assert!(!site.director(DS1).confirmed.is_empty());
+    assert!(!site.director(DS1).open.is_empty());
     site.director(DS2).report.services_checked = Some(site.state.revision);
     site.run(TTL);
-    assert!(site.director(DS1).confirmed.is_empty());
+    assert!(site.director(DS1).open.is_empty());
 }
 
 #[test]
@@ -174,5 +173,5 @@ fn a_drained_director_does_not_leave_for_one_that_lags() {
     site.run(TTL + 3);
     site.director(DS2).report.without_neighbours.insert("eth0".to_owned());
     site.run(TTL);
-    assert!(!site.director(DS1).confirmed.is_empty(), "{}", site.explanation());
+    assert!(!site.director(DS1).open.is_empty(), "{}", site.explanation());
 }

@@ -1,4 +1,4 @@
-//! Tests of timing changes, and of the quorum rounds that an idle leader skips.
+//! Tests of timing changes.
 
 use leasehold_raft_core::lease::Profile;
 use leasehold_raft_core::state::TimingSource;
@@ -17,24 +17,25 @@ impl LeaderWithDirectors {
 }
 
 #[test]
-fn the_longer_ttl_applies_until_one_ttl_after_the_holder_adopts_the_shorter() {
-    let mut site = LeaderWithDirectors::new(1);
-    site.director(DS1).delay = TICK * 2 * TTL;
-    site.retime(Profile::Default);
-    site.run(3 * TTL);
-    assert!(!site.is_shortened());
-    site.run(1);
-    assert!(site.is_shortened());
-    assert_eq!(site.server(), Some(DS1));
+fn the_longer_ttl_applies_until_the_voters_have_waited_it_out() {
+    // No promise counts for a holder that has not applied the change, so its lease lapses.
+    for (delay, server) in [(Duration::ZERO, Some(DS1)), (TICK * 2 * TTL, None)] {
+        let mut site = LeaderWithDirectors::new(1);
+        site.director(DS1).delay = delay;
+        site.retime(Profile::Default);
+        site.run(TTL - 1);
+        assert!(!site.is_shortened());
+        site.run(3);
+        assert_eq!((site.is_shortened(), site.server()), (true, server));
+    }
 }
 
 #[test]
-fn a_holder_that_is_lost_during_a_change_keeps_its_lease_for_the_longer_ttl() {
+fn a_holder_that_is_lost_during_a_change_has_no_successor_for_the_longer_ttl() {
     let mut site = LeaderWithDirectors::new(1);
-    site.directors.remove(&DS1);
+    site.daemons.remove(&DS1);
     site.retime(Profile::Default);
-    site.run(TTL);
-    assert_eq!(site.state.leases[&GROUP].holder, Some(DS1));
+    assert_eq!(site.outage_in(TTL - 1), TTL - 1);
     site.run(2 * TTL);
     assert_eq!((site.server(), site.is_shortened()), (Some(DS2), true));
 }
@@ -42,31 +43,14 @@ fn a_holder_that_is_lost_during_a_change_keeps_its_lease_for_the_longer_ttl() {
 #[test]
 fn a_new_leader_ends_no_lease_before_it_has_applied_a_longer_ttl_in_its_log() {
     let mut site = LeaderWithDirectors::new(1);
-    site.directors.remove(&DS1);
+    site.daemons.remove(&DS1);
     site.leader.handle_inherited(site.state.applied + 1);
-    site.leader.handle_leadership(Some(2), site.now);
+    site.lead(Some(2));
     site.run(2 * TTL);
-    site.retime(Profile::Wan);
-    site.run(3 * TTL);
+    assert!(site.liveness.failed.contains_key(&DS1));
     assert_eq!(site.state.leases[&GROUP].holder, Some(DS1));
+    site.retime(Profile::Wan);
+    assert_eq!(site.outage_in(3 * TTL), 3 * TTL, "the voters wait for the longer ttl");
     site.run(2 * TTL);
     assert_eq!(site.server(), Some(DS2));
-}
-
-#[test]
-fn a_renewal_without_leases_reuses_a_recent_quorum_round() {
-    let LeaderWithDirectors { mut leader, now, state, .. } = LeaderWithDirectors::new(1);
-    let mut needs_round = |now| {
-        let renewal = ReportMessage {
-            sent: now,
-            leases: vec![],
-            programmed: state.applied,
-            content: Box::default(),
-        };
-        leader.handle_report(1, DS2, renewal, Contact { answers: true, votes: true }, now);
-        let commands: Vec<_> = std::iter::from_fn(|| leader.poll_command()).collect();
-        commands.iter().any(|command| matches!(command, LeaderCommand::Confirm { .. }))
-    };
-    assert!(!needs_round(now.after(TICK)));
-    assert!(needs_round(now.after(TICK * 3)));
 }
