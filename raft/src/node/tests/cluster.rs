@@ -21,6 +21,7 @@ use tokio_stream::wrappers::TcpListenerStream;
 use tonic::{Request, Response, Status};
 
 use super::links::{Plain, Wires};
+use super::renewals;
 use super::store::Disk;
 use crate::network::server_builder;
 use crate::node::{RaftNode, RaftSettings};
@@ -32,16 +33,24 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 /// The shortest election timeout of [`Cluster::with_timeouts`]. The longest is twice that.
 pub(super) const ELECTION_MIN: Duration = Duration::from_millis(500);
 
+/// A timeout that does not end during a test.
+pub(super) const NEVER: Duration = TIMEOUT.saturating_mul(2);
+
+/// How long the renewals of [`Cluster::with_timeouts`] take to show a failure.
+pub(super) const TTL: Duration = Duration::from_millis(500);
+
 pub(super) struct Node {
     pub(super) raft: RaftNode,
     pub(super) disk: Disk,
     pub(super) peer: Peer,
     server: JoinHandle<()>,
+    renewals: JoinHandle<()>,
 }
 
 impl Node {
     /// Stops the node abruptly, as in a crash, without notifying its peers.
-    pub(super) fn kill(self) -> Disk {
+    fn kill(self) -> Disk {
+        self.renewals.abort();
         self.server.abort();
         self.raft.inner.end_tasks();
         let raft = self.raft.engine().raft.clone();
@@ -54,27 +63,37 @@ pub(super) struct Cluster {
     pub(super) wires: Arc<Wires>,
     pub(super) nodes: BTreeMap<NodeId, Node>,
     election_min: Duration,
+    ttl: Duration,
 }
 
 impl Cluster {
-    /// A cluster of `voters` nodes, numbered from 1, in which node 1 leads. No election timeout ends
-    /// within [`TIMEOUT`], so only the test moves the leadership, however busy the machine is.
+    /// A cluster of `voters` nodes, numbered from 1, in which node 1 leads. The renewals show no
+    /// failure and no timeout of the timing ends, so the leadership stays unless the test moves it,
+    /// or openraft gives up on the leader after seconds.
     pub(super) async fn of(voters: u64) -> Self {
-        Self::new(voters, TIMEOUT * 2).await
+        Self::new(voters, NEVER, NEVER).await
     }
 
-    /// Like [`of`](Self::of), for a test that waits for a timeout.
+    /// Like [`of`](Self::of), for a test that waits for a timeout or a failure.
     pub(super) async fn with_timeouts(voters: u64) -> Self {
-        Self::new(voters, ELECTION_MIN).await
+        Self::new(voters, ELECTION_MIN, TTL).await
     }
 
-    async fn new(voters: u64, election_min: Duration) -> Self {
-        let mut cluster = Self { wires: Arc::default(), nodes: BTreeMap::new(), election_min };
+    /// The renewals show a failure after `ttl`.
+    pub(super) async fn new(voters: u64, election_min: Duration, ttl: Duration) -> Self {
+        let mut cluster = Self { wires: Arc::default(), nodes: BTreeMap::new(), election_min, ttl };
         cluster.start(1, Disk::new()).await;
         cluster.raft(1).found().await.unwrap();
+        let switch = cluster.raft(1).propose(Command::RenewWithVoters).await.unwrap();
+        assert!(is_done(&switch.outcome));
         for id in 2..=voters {
             cluster.join(id).await;
             cluster.raft(1).promote(NodeId(id)).await.unwrap();
+        }
+        cluster.applied(cluster.raft(1).status().last_log.unwrap()).await;
+        for node in cluster.nodes.values() {
+            let mut leadership = node.raft.leadership();
+            within(leadership.wait_for(|current| current.leader == Some(NodeId(1)))).await.unwrap();
         }
         cluster
     }
@@ -90,7 +109,7 @@ impl Cluster {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let settings = RaftSettings {
-            is_patient: false,
+            is_patient: true,
             node: NodeId(id),
             name: format!("ds{id}"),
             address: address.clone(),
@@ -110,8 +129,10 @@ impl Cluster {
         let server = tokio::spawn(async move {
             router.serve_with_incoming(TcpListenerStream::new(listener)).await.unwrap();
         });
+        self.wires.record_start(NodeId(id));
+        let renewals = renewals::spawn(raft.clone(), Arc::clone(&self.wires), self.ttl);
         let peer = Peer { name: format!("ds{id}"), address };
-        self.nodes.insert(NodeId(id), Node { raft, disk, peer, server });
+        self.nodes.insert(NodeId(id), Node { raft, disk, peer, server, renewals });
     }
 
     pub(super) fn raft(&self, id: u64) -> &RaftNode {
@@ -129,6 +150,7 @@ impl Cluster {
     }
 
     pub(super) fn kill(&mut self, id: u64) -> Disk {
+        self.wires.record_death(NodeId(id));
         self.nodes.remove(&NodeId(id)).unwrap().kill()
     }
 
@@ -200,9 +222,7 @@ impl Lease for TestLeaseService {
         &self,
         request: Request<LastAcknowledgedRequest>,
     ) -> Result<Response<LastAcknowledgedResponse>, Status> {
-        let ago = self.0.last_acknowledged(&request.into_inner().vote)?;
-        let ago_nanos = u64::try_from(ago.as_nanos()).unwrap();
-        Ok(Response::new(LastAcknowledgedResponse { ago_nanos }))
+        super::via_leader::last_acknowledged(&self.0, request.get_ref())
     }
 
     async fn deliver_statement(

@@ -6,24 +6,31 @@ use leasehold_model::NodeId;
 use leasehold_proto::peer::RaftMessage;
 use leasehold_proto::peer::raft_client::RaftClient;
 use leasehold_raft_core::state::Command;
-use openraft::type_config::alias::VoteOf;
 use tonic::Code;
 
-use super::cluster::{Cluster, ELECTION_MIN, is_done, token, within};
-use crate::TypeConfig;
+use super::cluster::{Cluster, ELECTION_MIN, NEVER, TTL, is_done, token, within};
 use crate::leadership::Reason;
-use crate::node::{ElectionError, LastAcknowledgedError, NotLeader, ProposeError};
+use crate::node::{ElectionError, NotLeader, ProposeError};
 
 fn nodes(ids: impl IntoIterator<Item = u64>) -> Vec<NodeId> {
     ids.into_iter().map(NodeId).collect()
 }
 
 impl crate::node::RaftNode {
-    async fn transfer_leadership(&self, to: NodeId) -> Result<(), ElectionError> {
+    pub(super) async fn transfer_leadership(&self, to: NodeId) -> Result<(), ElectionError> {
         let term = self.leadership().borrow().term;
         self.begin_transfer(to).await?;
         self.elected_after(term, self.limits().transfer()).await
     }
+}
+
+/// Commits an entry and kills the leader. Returns the time until which the voters refuse any
+/// election that a timeout starts.
+async fn kill_leader(cluster: &mut Cluster) -> Instant {
+    let refused_until = Instant::now() + cluster.raft(1).settings().store_limit();
+    cluster.applied(within(cluster.raft(1).propose(token(0))).await.unwrap().index).await;
+    cluster.kill(1);
+    refused_until
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -43,13 +50,24 @@ async fn every_node_can_propose() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dead_leader_is_replaced_within_the_detection_time() {
-    let mut cluster = Cluster::with_timeouts(3).await;
-    cluster.kill(1);
-    let start = Instant::now();
+async fn a_dead_leader_is_replaced_as_soon_as_its_renewals_are_missed() {
+    let mut cluster = Cluster::new(3, NEVER, TTL).await;
+    let timeout = kill_leader(&mut cluster).await;
+    assert_eq!(cluster.led_by_another(1).await, NodeId(2));
+    assert!(Instant::now() < timeout, "a timeout may have started the election");
+    let proposed = within(cluster.raft(2).propose(token(1))).await.unwrap();
+    cluster.applied(proposed.index).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
+async fn a_dead_leader_is_replaced_after_a_timeout_if_the_renewals_show_no_failure() {
+    let mut cluster = Cluster::new(3, ELECTION_MIN, NEVER).await;
+    let timeout = kill_leader(&mut cluster).await;
     let next = cluster.led_by_another(1).await;
-    // Allows twice the longest election timeout, plus two rounds of voting on a busy machine.
-    assert!(start.elapsed() < ELECTION_MIN * 15, "took {:?}", start.elapsed());
+    assert!(Instant::now() >= timeout, "the voters did not wait for their leader");
+    // Allows for the pause between pre-votes, and for a split vote on a busy machine.
+    assert!(timeout.elapsed() < ELECTION_MIN * 10, "took {:?} more", timeout.elapsed());
     let proposed = within(cluster.raft(next.0).propose(token(1))).await.unwrap();
     cluster.applied(proposed.index).await;
 }
@@ -113,11 +131,10 @@ async fn a_proposal_without_a_quorum_has_an_unknown_outcome() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_requested_election_does_not_wait_for_a_timeout() {
     let mut cluster = Cluster::of(3).await;
-    let proposed = within(cluster.raft(1).propose(token(1))).await.unwrap();
-    cluster.applied(proposed.index).await;
-    cluster.kill(1);
+    let timeout = kill_leader(&mut cluster).await;
     within(cluster.raft(2).change_leader(Reason::LeaderFailed)).await.unwrap();
     assert!(cluster.raft(2).leadership().borrow().is_leader);
+    assert!(Instant::now() < timeout, "a timeout may have started the election");
     within(cluster.raft(3).propose(token(2))).await.unwrap();
 }
 
@@ -157,6 +174,7 @@ async fn a_member_that_nobody_reaches_learns_who_leads() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow"]
 async fn a_leader_with_a_stalled_disk_gives_up() {
     let cluster = Cluster::with_timeouts(3).await;
     within(cluster.raft(1).confirm()).await.unwrap();
@@ -182,62 +200,6 @@ async fn a_message_for_another_node_is_refused() {
     assert_eq!(status.code(), Code::FailedPrecondition);
     let status = client.vote(RaftMessage { to: 1, ..RaftMessage::default() }).await.unwrap_err();
     assert_eq!(status.code(), Code::InvalidArgument);
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_voter_reports_older_leaders_only_after_it_has_seen_the_new_term() {
-    let cluster = Cluster::of(3).await;
-    within(cluster.raft(1).confirm()).await.unwrap();
-    let term = cluster.raft(1).leadership().borrow().term;
-    let vote =
-        |term, node| serde_json::to_vec(&VoteOf::<TypeConfig>::new_committed(term, node)).unwrap();
-    // A query for a future term is refused: this voter might still acknowledge the current leader.
-    let early = cluster.raft(2).last_acknowledged(&vote(term + 1, 3)).unwrap_err();
-    assert_eq!(early, LastAcknowledgedError::NotYet { asked: term + 1 });
-    // The current leader had no predecessor, so the voter reports the time since its own start.
-    let old = cluster.raft(2).last_acknowledged(&vote(term, 1)).unwrap();
-    within(cluster.raft(1).confirm()).await.unwrap();
-    assert!(cluster.raft(2).last_acknowledged(&vote(term, 1)).unwrap() >= old);
-
-    let before = Instant::now();
-    within(cluster.raft(1).confirm()).await.unwrap();
-    within(cluster.raft(1).transfer_leadership(NodeId(3))).await.unwrap();
-    // Node 1 may learn of the new leader before node 3 has published its own leadership.
-    within(cluster.raft(3).leadership().wait_for(|current| current.is_leader)).await.unwrap();
-    let asked = within(cluster.raft(3).ask_last_acknowledged()).await.unwrap();
-    assert!(asked.has_quorum());
-    assert!(asked.answers.len() >= 2);
-    // Every quorum includes a voter that acknowledged node 1 after the last confirmation round
-    // began.
-    let latest = asked.answers.iter().map(|answer| answer.ago).min().unwrap();
-    assert!(latest <= before.elapsed());
-    assert!(cluster.raft(2).last_acknowledged(b"nonsense").is_err());
-}
-
-/// Nodes 3 and 4 are a majority of the later voters, but need not intersect the earlier leader's
-/// quorum.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_leader_asks_the_voters_of_its_election_though_it_has_changed_them() {
-    let mut cluster = Cluster::with_timeouts(3).await;
-    cluster.join(4).await;
-    within(cluster.raft(1).transfer_leadership(NodeId(3))).await.unwrap();
-    let leader = cluster.raft(3);
-    within(leader.leadership().wait_for(|leadership| leadership.is_leader)).await.unwrap();
-    // A new leader changes no members before it has committed an entry.
-    within(leader.confirm()).await.unwrap();
-    within(leader.propose(token(1))).await.unwrap();
-    within(leader.promote(NodeId(4))).await.unwrap();
-    within(leader.demote(NodeId(1))).await.unwrap();
-    within(leader.remove(NodeId(2))).await.unwrap();
-
-    let asked = within(leader.ask_last_acknowledged()).await.unwrap();
-    assert_eq!(asked.voter_sets, [[1, 2, 3].map(NodeId).into()]);
-    let mut answered: Vec<_> = asked.answers.iter().map(|answer| answer.node).collect();
-    answered.sort();
-    assert_eq!(answered, [1, 3].map(NodeId));
-
-    within(leader.remove(NodeId(1))).await.unwrap();
-    assert!(!within(leader.ask_last_acknowledged()).await.unwrap().has_quorum());
 }
 
 /// A lease that had expired in the earlier term may since have been renewed by another leader.

@@ -24,6 +24,7 @@ pub(super) struct Wires {
 #[derive(Debug, Default)]
 struct Inner {
     cut: BTreeSet<(NodeId, NodeId)>,
+    running: BTreeSet<NodeId>,
     waiting: Vec<Waker>,
     sent: usize,
 }
@@ -47,6 +48,20 @@ impl Wires {
         let mut inner = self.inner.lock().unwrap();
         inner.cut.clear();
         inner.waiting.drain(..).for_each(Waker::wake);
+    }
+
+    pub(super) fn record_start(&self, node: NodeId) {
+        self.inner.lock().unwrap().running.insert(node);
+    }
+
+    pub(super) fn record_death(&self, node: NodeId) {
+        self.inner.lock().unwrap().running.remove(&node);
+    }
+
+    /// Whether a request of `from` gets a reply from `to`.
+    pub(super) fn passes(&self, from: NodeId, to: NodeId) -> bool {
+        let Inner { running, cut, .. } = &*self.inner.lock().unwrap();
+        running.contains(&from) && running.contains(&to) && !cut.contains(&(from, to))
     }
 
     /// The bytes of all requests so far.
