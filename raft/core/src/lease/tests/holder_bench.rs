@@ -1,85 +1,90 @@
-//! Drives a holder together with its renewals with the leader, as a member does.
+//! Drives a holder by the voters' promises, as a member does.
 
-use leasehold_model::{BootNanos, Epoch, GroupId};
+use leasehold_model::{BootNanos, Epoch, GroupId, NodeId};
 
-use crate::lease::via_leader::Renewer;
-use crate::lease::{self, HolderCommand, Timing};
+use super::{A, B, C, timing};
+use crate::lease::{Holder, HolderCommand, Promise, RenewalId, Renewer, Timing};
+use crate::state::State;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Command {
-    Held(HolderCommand),
-    Renew { sent: BootNanos, leases: Vec<(GroupId, Epoch)> },
+const INCARNATION: u64 = 2;
+
+/// The reply to the renewal that this run of the daemon sent at `sent`.
+pub(super) fn promise(sent: BootNanos) -> Promise {
+    Promise { renewal: RenewalId { incarnation: INCARNATION, sent }, ..Promise::default() }
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Holder {
-    pub(super) holder: lease::Holder,
-    pub(super) commands: Vec<Command>,
+/// The same reply to an earlier run of the daemon.
+pub(super) fn promise_to_earlier_run(sent: BootNanos) -> Promise {
+    Promise { renewal: RenewalId { incarnation: INCARNATION - 1, sent }, ..Promise::default() }
+}
+
+/// Node `A`, in a cluster whose voters are `A`, `B` and `C`.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Bench {
+    pub(super) holder: Holder,
     renewer: Renewer,
+    state: State,
 }
 
-impl Holder {
-    pub(super) fn new(timing: Timing, now: BootNanos) -> Self {
-        let (holder, renewer) = (lease::Holder::new(timing), Renewer::new(timing));
-        let mut new = Self { holder, commands: Vec::new(), renewer };
-        new.handle_timeout(now);
-        new
+impl Bench {
+    pub(super) fn new() -> Self {
+        Self {
+            holder: Holder::new(timing()),
+            renewer: Renewer::new(INCARNATION),
+            state: State { voters: vec![[A, B, C].into()], ..State::default() },
+        }
     }
 
+    /// Applies the log up to the newest grant of `held`.
     pub(super) fn handle_applied(&mut self, held: &[(GroupId, Epoch)], now: BootNanos) {
+        self.state.applied =
+            held.iter().map(|(_, epoch)| epoch.0).fold(self.state.applied, Ord::max);
         self.holder.handle_applied(held, now);
-        self.poll(now);
+        self.extend(now);
     }
 
-    pub(super) fn handle_confirmed(
-        &mut self,
-        sent: BootNanos,
-        good: &[(GroupId, Epoch)],
-        now: BootNanos,
-    ) {
-        self.renewer.handle_confirmed(&mut self.holder, sent, good, now);
-        self.poll(now);
+    pub(super) fn handle_programmed(&mut self, index: u64, now: BootNanos) {
+        self.holder.handle_programmed(index);
+        self.extend(now);
     }
 
-    pub(super) fn handle_failed(&mut self, sent: BootNanos, now: BootNanos) {
-        self.renewer.handle_failed(sent, now);
-        self.poll(now);
+    pub(super) fn handle_promise(&mut self, voter: NodeId, promise: Promise, now: BootNanos) {
+        self.renewer.handle_promise(voter, &promise, &self.state);
+        self.extend(now);
     }
 
-    pub(super) fn handle_surrender(&mut self, group: GroupId, now: BootNanos) {
-        self.holder.handle_surrender([group], now);
-        self.poll(now);
+    /// Handles the same promise of two voters.
+    pub(super) fn handle_quorum(&mut self, promise: Promise, now: BootNanos) {
+        self.handle_promise(A, promise, now);
+        self.handle_promise(B, promise, now);
     }
 
     pub(super) fn handle_timing(&mut self, timing: Timing, now: BootNanos) {
-        self.renewer.handle_timing(timing);
-        self.poll(now);
-    }
-
-    pub(super) fn handle_leader_changed(&mut self, now: BootNanos) {
-        self.renewer.renew_now();
-        self.poll(now);
+        self.holder.handle_timing(timing);
+        self.extend(now);
     }
 
     pub(super) fn handle_clock_jump(&mut self, now: BootNanos) {
         self.holder.handle_clock_jump();
-        self.renewer.handle_clock_jump();
-        self.poll(now);
+        self.renewer.handle_clock_jump(now);
+        self.extend(now);
     }
 
     pub(super) fn handle_timeout(&mut self, now: BootNanos) {
         self.holder.handle_timeout(now);
-        self.poll(now);
+        self.extend(now);
     }
 
-    pub(super) fn poll_timeout(&self) -> BootNanos {
-        let renewal = self.renewer.poll_timeout(&self.holder);
-        self.holder.poll_timeout().into_iter().fold(renewal, Ord::min)
+    pub(super) fn drain(&mut self) -> Vec<HolderCommand> {
+        std::iter::from_fn(|| self.holder.poll_command()).collect()
     }
 
-    fn poll(&mut self, now: BootNanos) {
-        self.commands.extend(std::iter::from_fn(|| self.holder.poll_command()).map(Command::Held));
-        let leases = self.renewer.poll_renewal(&self.holder, now);
-        self.commands.extend(leases.map(|leases| Command::Renew { sent: now, leases }));
+    pub(super) fn open_until(&self) -> Option<BootNanos> {
+        self.holder.leases().next().unwrap().open_until
+    }
+
+    fn extend(&mut self, now: BootNanos) {
+        let deadline = self.renewer.deadline(&self.state, self.holder.timing());
+        self.holder.handle_deadline(deadline.unwrap_or_default(), |_, _| true, now);
     }
 }

@@ -4,6 +4,7 @@
 mod grantor;
 mod holder;
 mod holder_bench;
+mod old_renewer;
 mod takeover;
 mod timing;
 

@@ -1,6 +1,7 @@
 //! Tests of renewals between members. Every step of the test cluster asserts one answerer.
 
 mod cluster;
+mod pace;
 mod paths;
 mod silent_holders;
 
