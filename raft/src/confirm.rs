@@ -1,7 +1,7 @@
 //! Confirms leadership, with one quorum round for many callers.
 //!
 //! A caller may rely only on a round that began after the caller's request. Rounds run one at a
-//! time. All callers that arrive during a round share the next round, so a thousand renewals cost
+//! time. All callers that arrive during a round share the next round, so a thousand reads cost
 //! two rounds.
 
 use std::future::Future;

@@ -92,24 +92,6 @@ const IMPURE: [&str; 16] = [
 const INNER: [&str; 2] = ["HolderCommand", "GrantorCommand"];
 const DRIVE_INNER: [&str; 3] = ["raft/core/", "node/core/", "jepsen/model/src/"];
 
-/// The code that may ask which lease protocol a cluster uses. The protocol of the first releases is
-/// kept in modules named `via_leader`, and the other files only report it or wait for its end.
-const ASK_PROTOCOL: [&str; 13] = [
-    "via_leader",
-    "/tests",
-    "jepsen/",
-    "raft/core/src/state/",
-    "raft/src/node/settings.rs",
-    "raft/src/store/machine.rs",
-    "node/core/src/observability/cluster_health/member_view.rs",
-    "node/core/src/observability/events/recorder.rs",
-    "node/core/src/quorum/forks/mod.rs",
-    "node/lease/src/membership.rs",
-    "node/daemon/src/api/status/",
-    "node/daemon/src/member/introduction.rs",
-    "node/daemon/src/member/timing.rs",
-];
-
 const LINES_MAX: usize = 500;
 
 /// Text that no source file may contain, and what to do instead.
@@ -310,11 +292,6 @@ fn source_faults(path: &str, text: &str) -> Vec<String> {
                 "{path}:{number}: `{inner}` is not allowed here; use `Leader` or `Member` instead"
             ));
         }
-        if line.contains("renews_with_voters")
-            && !ASK_PROTOCOL.iter().any(|allowed| path.contains(allowed))
-        {
-            faults.push(format!("{path}:{number}: move this case into a `via_leader` module"));
-        }
         if line.contains("expect(unsafe_code") && !unsafe_belongs_here {
             faults.push(format!(
                 "{path}:{number}: unsafe code is only allowed in dataplane/fence or in a sys.rs"
@@ -439,13 +416,6 @@ mod self_tests {
         let text = "//! A loop.\nuse leasehold_raft::lease::HolderCommand;\n";
         assert_eq!(source_faults("jepsen/sim/src/holding.rs", text).len(), 1);
         assert_eq!(source_faults("node/core/src/lease/member/mod.rs", text).len(), 0);
-    }
-
-    #[test]
-    fn a_case_for_the_old_protocol_is_found_outside_its_modules() {
-        let text = "//! x\nif state.renews_with_voters() {}\n";
-        assert_eq!(source_faults("node/core/src/lease/member/mod.rs", text).len(), 1);
-        assert_eq!(source_faults("node/core/src/lease/member/via_leader.rs", text).len(), 0);
     }
 
     #[test]

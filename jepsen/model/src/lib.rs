@@ -1,9 +1,8 @@
 //! A model checker that explores the lease protocol in every order of events.
 //!
-//! Two models run the real state machines of `leasehold-raft-core`. The model
-//! in `via_voters` checks the [lease protocol](leasehold_raft_core::lease). The model in
-//! `via_leader` checks the protocol of clusters that still have an older member. A third, in
-//! `pair_log`, checks that a pair with a spare vote keeps one log.
+//! Two models run the real state machines of `leasehold-raft-core`. The model in `via_voters` checks
+//! the [lease protocol](leasehold_raft_core::lease). That in `pair_log` checks that a pair with a
+//! spare vote keeps one log.
 //!
 //! A state space with every kind of event is too large. Each [`Scope`] therefore allows a few
 //! events of some kinds, and is explored exhaustively. The simulation in `jepsen/sim` mixes all
@@ -11,7 +10,6 @@
 
 mod pair_log;
 mod report;
-mod via_leader;
 mod via_voters;
 
 use std::fmt;
@@ -26,7 +24,6 @@ pub struct Scope(Model);
 #[derive(Clone, Copy, Debug)]
 enum Model {
     ViaVoters(&'static via_voters::Scope),
-    ViaLeader(via_leader::Scope),
     PairLog(pair_log::Scope),
 }
 
@@ -35,17 +32,14 @@ enum Model {
 pub struct Limits {
     /// The last tick, or the last term in the scopes of a pair's log.
     pub horizon: Option<u64>,
-    /// How many entries are added to the scope's logs. The old protocol's scopes ignore this.
+    /// How many entries are added to the scope's logs.
     pub entries: Option<usize>,
 }
 
 impl Scope {
     pub fn all() -> impl Iterator<Item = Self> {
         let via_voters = via_voters::SCOPES.into_iter().map(Model::ViaVoters);
-        via_voters
-            .chain(pair_log::SCOPES.map(Model::PairLog))
-            .chain(via_leader::Scope::ALL.map(Model::ViaLeader))
-            .map(Self)
+        via_voters.chain(pair_log::SCOPES.map(Model::PairLog)).map(Self)
     }
 
     /// Explores the whole scope.
@@ -54,9 +48,6 @@ impl Scope {
         match self.0 {
             Model::ViaVoters(scope) => via_voters::check(scope, scope.deep.with(limits)),
             Model::PairLog(scope) => pair_log::check(scope.with(limits)),
-            Model::ViaLeader(scope) => {
-                via_leader::check(scope, limits.horizon.unwrap_or(scope.horizon()))
-            }
         }
     }
 }
@@ -64,9 +55,7 @@ impl Scope {
 /// Plants each bug in turn, and searches for a counterexample.
 pub fn find_planted_bugs() -> impl Iterator<Item = Found> {
     let via_voters = via_voters::PLANTS.iter().map(via_voters::find_counterexample);
-    via_voters
-        .chain(pair_log::FAULTS.into_iter().map(pair_log::find_counterexample))
-        .chain(via_leader::REMOVED.into_iter().map(via_leader::find_counterexample))
+    via_voters.chain(pair_log::FAULTS.into_iter().map(pair_log::find_counterexample))
 }
 
 impl fmt::Display for Scope {
@@ -74,7 +63,6 @@ impl fmt::Display for Scope {
         match self.0 {
             Model::ViaVoters(scope) => f.write_str(scope.name),
             Model::PairLog(scope) => f.write_str(scope.name),
-            Model::ViaLeader(scope) => scope.fmt(f),
         }
     }
 }

@@ -10,8 +10,6 @@ pub enum Plant {
     FenceSkipped,
     /// A holder counts its deadline from the reply's arrival, not from sending the renewal.
     DeadlineFromReceipt,
-    /// In a cluster that renews with the leader, a new leader does not wait for earlier leases.
-    NoWaitAfterElection,
     /// Voters and holders do not see that a lease was revoked, so nobody waits.
     RevocationIgnored,
     /// The disk reports writes as durable, but loses them in a power cut.

@@ -85,19 +85,13 @@ fn several_directors_answer_for_a_shared_address() {
 fn a_planted_bug_is_found_identically_in_two_runs() {
     // The run ends at the first violation. Allow ample time: any code change can delay the
     // violation.
-    let asked = ["--seed", "4", "--hours", "0.3", "--plant", "no-wait-after-election"];
+    let asked = ["--seed", "1", "--hours", "0.3", "--plant", "revocation-ignored"];
     let [first, again] = [simulate(&asked), simulate(&asked)];
     assert!(!first.status.success() && text(&first).contains("FAILED at"), "{}", text(&first));
     let found =
         |text: String| text.lines().find(|line| line.starts_with("FAILED")).map(str::to_owned);
     assert_eq!(found(text(&first)), found(text(&again)));
     assert_eq!(hash(&first), hash(&again));
-}
-
-#[test]
-fn an_ignored_revocation_is_found() {
-    let run = simulate(&["--seed", "1", "--hours", "0.3", "--plant", "revocation-ignored"]);
-    assert!(!run.status.success() && text(&run).contains("FAILED at"), "{}", text(&run));
 }
 
 #[test]

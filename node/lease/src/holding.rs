@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use leasehold_model::{BootNanos, Cause, GroupId, MemberReport, NodeId};
-use leasehold_node_core::lease::leader::{Leases, ReportMessage};
+use leasehold_node_core::lease::leader::ReportMessage;
 use leasehold_node_core::lease::member::{KernelCommand, Member, MemberCommand};
 use leasehold_node_core::lease::renewals::Liveness;
 use leasehold_raft::clock::boot_now;
@@ -80,28 +80,17 @@ pub async fn run(
         inputs.won_spare.mark_changed();
     }
     inputs.own_report.mark_changed();
-    let urgent_to_leader = inputs.to_leader.on_this_runtime();
-    Holding {
-        member,
-        host,
-        inputs,
-        urgent_to_leader,
-        reports: JoinSet::new(),
-        cleared: 0,
-        closed: BTreeSet::new(),
-    }
-    .run()
-    .await
+    Holding { member, host, inputs, reports: JoinSet::new(), cleared: 0, closed: BTreeSet::new() }
+        .run()
+        .await
 }
 
 struct Holding<'a, H, D> {
     member: Member,
     host: &'a mut H,
     inputs: Inputs<D>,
-    /// Replaces `inputs.to_leader` while reports are renewals, which must not wait for Raft's runtime.
-    urgent_to_leader: ToLeader,
-    /// The reports in flight. Each returns its send time and the leader's reply.
-    reports: JoinSet<(BootNanos, Option<Leases>)>,
+    /// The reports in flight. Each returns its send time and whether a leader has received it.
+    reports: JoinSet<(BootNanos, bool)>,
     /// The last index that was logged as cleared.
     cleared: u64,
     /// The groups that have closed, and not opened since.
@@ -115,9 +104,9 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
             let due = self.drain();
             tokio::select! {
                 biased;
-                Some(Ok((sent, good))) = self.reports.join_next() => {
+                Some(Ok((sent, is_delivered))) = self.reports.join_next() => {
                     self.check_clock();
-                    self.member.handle_answer(sent, good, boot_now());
+                    self.member.handle_answer(sent, is_delivered, boot_now());
                 }
                 changed = self.inputs.state.changed() => {
                     changed.ok()?;
@@ -216,8 +205,7 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
         // Send the heartbeat first, so that the guard knows of a VIP before it can be bound.
         let leading = self.inputs.leadership.borrow().is_leader;
         let beat = self.host.heartbeat(&self.member, leading);
-        let is_urgent = self.member.reports_are_renewals();
-        let to_leader = if is_urgent { &self.urgent_to_leader } else { &self.inputs.to_leader };
+        let to_leader = &self.inputs.to_leader;
         while let Some(command) = self.member.poll_command() {
             match command {
                 MemberCommand::Kernel(command) => {

@@ -15,7 +15,7 @@ use leasehold_node_core::quorum::votes::{counted_on, may_exit, wanted_voters};
 use leasehold_raft::Peer;
 use leasehold_raft::clock::boot_now;
 use leasehold_raft::leadership::Reason;
-use leasehold_raft::lease::{Timing, has_spare, spare_among};
+use leasehold_raft::lease::{IDLE_INTERVAL, Timing, has_spare, spare_among};
 use leasehold_raft::node::{Members, MembershipError, RaftNode};
 use leasehold_raft::state::{Command, State};
 
@@ -24,9 +24,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A blocked step is logged only after this long, because the member may be about to start.
 const LOG_AFTER: Duration = Duration::from_secs(10);
 
-/// How long a change of the voters may have to wait: for the leases from before the last change, or,
-/// in a cluster that renews with the leader, for a new leader to ask each voter when that voter last
-/// acknowledged an earlier leader. A removed voter could not be asked.
+/// How long a change of the voters may have to wait for the leases from before the last change.
 #[must_use]
 pub fn settle_time(timing: &Timing) -> Duration {
     timing.ttl * 2
@@ -47,13 +45,10 @@ pub async fn reconcile(raft: RaftNode) {
     let mut waiting = BTreeMap::new();
     loop {
         let ((steps, of_spare), view) = {
-            let now = leadership.borrow_and_update().clone();
-            let timing = raft.timing();
+            let is_leader = leadership.borrow_and_update().is_leader;
             let state = state.borrow_and_update().clone();
-            let is_settled =
-                state.renews_with_voters() || boot_now().since(now.since) > settle_time(&timing);
-            if now.is_leader && is_settled {
-                let view = current_view(&raft, timing.ttl);
+            if is_leader {
+                let view = current_view(&raft, raft.timing().ttl);
                 (next_steps(&raft, &state, &view), Some(view))
             } else {
                 ((Steps::default(), None), None)
@@ -102,7 +97,7 @@ pub async fn reconcile(raft: RaftNode) {
 /// The ordinary steps, and the step of a spare vote. While there is a spare, only the latter moves votes.
 fn next_steps(raft: &RaftNode, state: &State, view: &MembershipView) -> (Steps, Option<VoterStep>) {
     let mut absent = raft.liveness().borrow().failed_members();
-    absent.extend(view.learners.iter().filter(|node| !is_ready_to_vote(raft, state, **node)));
+    absent.extend(view.learners.iter().filter(|node| !is_ready_to_vote(raft, **node)));
     let wanted = wanted_voters(state, &absent);
     let members = state.members.keys().copied();
     if spare_among(&view.voter_sets).is_none() && !has_spare(&wanted) {
@@ -114,8 +109,8 @@ fn next_steps(raft: &RaftNode, state: &State, view: &MembershipView) -> (Steps, 
 }
 
 /// Renewals show a failure late, and a failed member must not count towards a new vote.
-pub(crate) fn is_ready_to_vote(raft: &RaftNode, state: &State, node: NodeId) -> bool {
-    raft.is_nearly_caught_up(node) && raft.reaches(node, raft.timing().ttl + state.idle_interval())
+pub(crate) fn is_ready_to_vote(raft: &RaftNode, node: NodeId) -> bool {
+    raft.is_nearly_caught_up(node) && raft.reaches(node, raft.timing().ttl + IDLE_INTERVAL)
 }
 
 /// Returns true if the voters have changed.

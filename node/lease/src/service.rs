@@ -7,10 +7,9 @@ use leasehold_node_core::lease::leader::{Leases, Reply, ReportMessage};
 use leasehold_node_core::lease::second_daemon::is_second_daemon;
 use leasehold_proto::peer::lease_server::Lease;
 use leasehold_proto::peer::{
-    DaemonDiedRequest, DaemonDiedResponse, DeliverStatementResponse, HistoryPosition,
-    LastAcknowledgedRequest, LastAcknowledgedResponse, LeaseName, ProbeDiskRequest,
-    ProbeDiskResponse, ProposeRequest, ProposeResponse, RenewRequest, RenewResponse,
-    ServingRequest, ServingResponse, SignedStatement, VoterRenewal, VoterReply,
+    DaemonDiedRequest, DaemonDiedResponse, DeliverStatementResponse, HistoryPosition, LeaseName,
+    ProposeRequest, ProposeResponse, RenewRequest, RenewResponse, ServingRequest, ServingResponse,
+    SignedStatement, VoterRenewal, VoterReply,
 };
 use leasehold_raft::identity::Caller;
 use leasehold_raft::leadership::Reason;
@@ -18,7 +17,7 @@ use leasehold_raft::node::{Leadership, RaftNode};
 use leasehold_raft::state::{Cause, Command, JournalRecord, Outcome, WITNESS_REFUSAL};
 use tonic::{Extensions, Request, Response, Status};
 
-use crate::{Outages, VoterCalls, governor, lease_name};
+use crate::{Outages, VoterCalls, governor};
 
 /// How long a guard's report of a dead daemon waits for a leader to be elected.
 const LEADER_WAIT: Duration = Duration::from_secs(5);
@@ -103,9 +102,10 @@ impl Lease for LeaseService {
             programmed: request.programmed_index,
             content: parse(&request.eligibility)?,
         };
-        let good = self.governor.report(from, report).await;
-        let good = good.ok_or_else(|| Status::unavailable("this node is not the leader"))?;
-        Ok(Response::new(RenewResponse { good: good.into_iter().map(lease_name).collect() }))
+        match self.governor.report(from, report).await {
+            true => Ok(Response::new(RenewResponse {})),
+            false => Err(Status::unavailable("this node is not the leader")),
+        }
     }
 
     async fn propose(
@@ -133,15 +133,14 @@ impl Lease for LeaseService {
                 "a member's disk is full, so events are not recorded",
             ));
         }
-        // Releases go through the governor, which must stop confirming the lease as soon as one
-        // arrives.
+        // Releases go through the governor, which chooses the successors.
         let (outcome, log_index) = if let Some((leases, cause)) = released(&command) {
             self.note_release(from, &leases);
             match self.governor.release(from, leases, cause).await {
                 Reply::Committed(index) => (Outcome::Done, index),
                 Reply::Stale => (Outcome::Stale, 0),
                 Reply::Failed(why) => return Err(Status::unavailable(why)),
-                Reply::AskAgain | Reply::Confirmed(_) => {
+                Reply::AskAgain | Reply::Received => {
                     return Err(Status::unavailable("this node is not the leader"));
                 }
             }
@@ -153,16 +152,6 @@ impl Lease for LeaseService {
         let outcome = serde_json::to_vec(&outcome)
             .map_err(|error| Status::internal(format!("could not encode the outcome: {error}")))?;
         Ok(Response::new(ProposeResponse { outcome, log_index }))
-    }
-
-    async fn last_acknowledged(
-        &self,
-        request: Request<LastAcknowledgedRequest>,
-    ) -> Result<Response<LastAcknowledgedResponse>, Status> {
-        calling_node(request.extensions())?;
-        let ago = self.raft.last_acknowledged(&request.into_inner().vote)?;
-        let ago_nanos = u64::try_from(ago.as_nanos()).unwrap_or(u64::MAX);
-        Ok(Response::new(LastAcknowledgedResponse { ago_nanos }))
     }
 
     async fn serving(
@@ -182,14 +171,6 @@ impl Lease for LeaseService {
         let sightings = serde_json::to_vec(&sightings)
             .map_err(|error| Status::internal(format!("could not encode the reply: {error}")))?;
         Ok(Response::new(ServingResponse { sightings }))
-    }
-
-    async fn probe_disk(
-        &self,
-        request: Request<ProbeDiskRequest>,
-    ) -> Result<Response<ProbeDiskResponse>, Status> {
-        calling_node(request.extensions())?;
-        Ok(Response::new(ProbeDiskResponse {}))
     }
 
     async fn daemon_died(

@@ -127,8 +127,7 @@ impl Task {
         let voter_sets = raft.voter_sets();
         let liveness = raft.liveness().borrow().clone();
         let is_ready = |peer: &NodeId| {
-            *peer == node
-                || (!liveness.failed.contains_key(peer) && is_ready_to_vote(raft, state, *peer))
+            *peer == node || (!liveness.failed.contains_key(peer) && is_ready_to_vote(raft, *peer))
         };
         let has_failed = |peer: &NodeId| *peer != node && liveness.failed.contains_key(peer);
         let pair = state.armable_pair();

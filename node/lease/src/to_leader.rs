@@ -14,14 +14,12 @@ use tokio::sync::watch;
 use tonic::transport::Endpoint;
 
 use crate::governor::Handle;
-use crate::service::pair;
 
 /// A client for the current leader. Its calls and connections run on the runtime that made it.
 #[derive(Clone)]
 pub struct ToLeader {
     node: NodeId,
     governor: Handle,
-    channels: Arc<dyn Channels>,
     connections: Arc<Connections>,
     leadership: watch::Receiver<Leadership>,
     raft: RaftNode,
@@ -33,33 +31,27 @@ impl ToLeader {
         Self {
             node: raft.node(),
             governor,
-            connections: Arc::new(Connections::new(channels.clone(), tuned_for_reports)),
-            channels,
+            connections: Arc::new(Connections::new(channels, tuned_for_reports)),
             leadership: raft.leadership(),
             raft: raft.clone(),
             runtime: tokio::runtime::Handle::current(),
         }
     }
 
-    /// Another client, with connections of its own on the caller's runtime.
-    pub(crate) fn on_this_runtime(&self) -> Self {
-        Self::new(self.governor.clone(), &self.raft, self.channels.clone())
-    }
-
-    /// Sends a report. Returns the confirmed leases, or `None` if no leader replied in time.
-    pub(crate) async fn report(self, report: ReportMessage) -> Option<Leases> {
+    /// Sends a report. Returns whether a leader has received it in time.
+    pub(crate) async fn report(self, report: ReportMessage) -> bool {
         let answer = tokio::time::timeout(self.limit(), self.send_report(report)).await;
         if answer.is_err() {
             // The connection may be hung. Drop it, so that the next report reconnects.
             self.connections.forget(|_| true);
         }
-        answer.ok()?
+        answer == Ok(Some(()))
     }
 
-    async fn send_report(&self, report: ReportMessage) -> Option<Leases> {
+    async fn send_report(&self, report: ReportMessage) -> Option<()> {
         let leader = self.leadership.borrow().clone();
         if leader.is_leader {
-            return self.governor.report(self.node, report).await;
+            return self.governor.report(self.node, report).await.then_some(());
         }
         let ReportMessage { sent, leases, programmed, mut content } = report;
         content.silent_peers = self.raft.unreachable_peers();
@@ -75,10 +67,9 @@ impl ToLeader {
             history: Some(self.raft.histories().own_position()),
             stalls: Some(self.raft.recent_stalls()),
         };
-        let mut client = LeaseClient::new(self.channel(&leader)?);
-        let answer = client.renew(request).await.ok()?.into_inner();
+        LeaseClient::new(self.channel(&leader)?).renew(request).await.ok()?;
         self.raft.record_leader_reply();
-        Some(answer.good.iter().map(pair).collect())
+        Some(())
     }
 
     /// Notifies the leader that this node has stopped serving these leases.

@@ -14,7 +14,7 @@ use leasehold_node_core::quorum::votes::wanted_voters;
 use leasehold_raft::MissingEntries;
 use leasehold_raft::clock::{boot_now, unix_ms};
 use leasehold_raft::node::{Members, RaftNode};
-use leasehold_raft::state::{EVENTS, Event, State};
+use leasehold_raft::state::{Event, State};
 use tokio::sync::watch;
 
 use crate::{ReportSender, governor};
@@ -46,7 +46,7 @@ pub fn presence(
         Source::Polling(raft.unreachable_peers())
     } else if leads {
         Source::Reports(governor.reports())
-    } else if raft.has_leader() && state.common_format() >= EVENTS {
+    } else if raft.has_leader() {
         Source::Journal
     } else {
         Source::Unknown

@@ -16,10 +16,11 @@ use crate::support::client::Target;
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The conditions of a member that is missing, or could not take over yet.
-const NOT_READY: [Code; 12] = [
+const NOT_READY: [Code; 13] = [
     Code::ForkLost,
     Code::NoQuorum,
     Code::NotReached,
+    Code::LeaderSilent,
     Code::ClusterFile,
     Code::MemberUnreachable,
     Code::MemberJoining,
@@ -49,15 +50,11 @@ pub(crate) fn wait(target: &Target, timeout: Duration, output: Output) -> anyhow
 pub(super) fn check_ready(target: &Target) -> anyhow::Result<String> {
     let status = show::fetch(target)?;
     let health = health::of_status(&status)?;
-    // A leader of an earlier version lists no conditions, so a rolling upgrade relies on `nodes`.
     let cluster = &status.cluster;
-    let is_upgrading = cluster.leader.is_some()
-        && cluster.timing.as_ref().is_some_and(|timing| timing.renews_with == "leader");
     let is_obstacle = |condition: &&ListedCondition| {
         condition.severity == Severity::Down
             || condition.is_contested_fork()
             || NOT_READY.contains(&condition.code)
-            || (condition.code == Code::LeaderSilent && !is_upgrading)
     };
     if let Some(condition) = health.conditions.iter().find(is_obstacle) {
         bail!("{}", condition.line());

@@ -154,11 +154,11 @@ impl Peers {
         to: NodeId,
         address: &str,
         message: Vec<u8>,
-    ) -> Result<Option<u64>, Status> {
+    ) -> Result<u64, Status> {
         let limit = self.settings.borrow().propose_limit();
         let transport = self.channel(to, address, Lane::Snapshot);
         let transport = transport.map_err(|error| Status::unavailable(error.to_string()))?;
-        let (chunked, _) = ChunkedUpload::of(message, rand::random()).await?;
+        let chunked = ChunkedUpload::of(message, rand::random()).await?;
         chunked.upload(transport, self.pace(), limit).await
     }
 

@@ -112,16 +112,14 @@ impl Client {
             return Ok(self.message(payload));
         }
         let failed = |status| self.rpc_error(action, self.network.append_limit, &status);
-        let (chunked, payload) = ChunkedUpload::of(payload, 0).await.map_err(failed)?;
+        let chunked = ChunkedUpload::of(payload, 0).await.map_err(failed)?;
         let upload = chunked.upload(
             self.transport(self.lane)?,
             self.network.peers.pace(),
             self.network.append_limit,
         );
-        Ok(match upload.await.map_err(failed)? {
-            None => self.message(payload),
-            id => RaftMessage { parcel: id, ..self.message(Vec::new()) },
-        })
+        let parcel = Some(upload.await.map_err(failed)?);
+        Ok(RaftMessage { parcel, ..self.message(Vec::new()) })
     }
 
     async fn append(
@@ -193,8 +191,6 @@ impl Client {
         let mut service = self.service(self.lane)?;
         match tokio::time::timeout(limit, service.upload(Piece::default())).await {
             Ok(Ok(_)) => Ok(()),
-            // The peer is up, but runs a version without chunked uploads.
-            Ok(Err(status)) if status.code() == Code::Unimplemented => Ok(()),
             Ok(Err(status)) => Err(self.rpc_error(action, limit, &status)),
             Err(_) => Err(self.timeout(action, limit)),
         }

@@ -15,7 +15,7 @@ use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use openraft::type_config::alias::VoteOf;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tonic::transport::Server;
 use tonic::{Extensions, Request, Response, Status, Streaming};
@@ -57,7 +57,7 @@ pub fn server_builder() -> Server {
 /// The handler behind [`RaftService`].
 pub struct RaftHandler {
     pub(crate) me: NodeId,
-    pub(crate) engines: watch::Receiver<Arc<Engine>>,
+    pub(crate) engine: Arc<Engine>,
     pub(crate) acks: Arc<Acks>,
     pub(crate) inbox: Arc<Inbox>,
     pub(crate) discovery: Arc<LeaderDiscovery>,
@@ -72,10 +72,6 @@ impl RaftHandler {
         RaftServer::new(self)
             .max_decoding_message_size(MESSAGE_LIMIT)
             .max_encoding_message_size(MESSAGE_LIMIT)
-    }
-
-    fn engine(&self) -> Arc<Engine> {
-        self.engines.borrow().clone()
     }
 
     /// If the message refers to a chunked upload, sets its payload to the uploaded data.
@@ -113,10 +109,10 @@ impl RaftHandler {
     }
 
     async fn may_vote(&self, rpc: &wire::VoteRequest) -> Result<(), Status> {
-        if !rpc.leadership_transfer && Instant::now() < self.engine().votes_from {
+        if !rpc.leadership_transfer && Instant::now() < self.engine.votes_from {
             return Err(Status::unavailable("this node has just started and does not vote yet"));
         }
-        let own = self.engine().raft.data_metrics().borrow_watched().last_log;
+        let own = self.engine.raft.data_metrics().borrow_watched().last_log;
         if self.rollbacks.is_incomplete(own.max(rpc.last_log_id)).await {
             return Err(Status::unavailable("the candidate lacks committed entries"));
         }
@@ -130,7 +126,7 @@ impl RaftHandler {
     /// Refuses to replace an applied entry by an entry of a later term. A restored leader sends its first
     /// entry before it has applied that entry, so its position does not show the fork yet.
     fn protect_applied(&self, rpc: &AppendEntriesRequest<TypeConfig>) -> Result<(), Status> {
-        let applied = self.engine().raft.data_metrics().borrow_watched().last_applied;
+        let applied = self.engine.raft.data_metrics().borrow_watched().last_applied;
         let mut ids = rpc.entries.iter().map(|entry| entry.log_id).chain(rpc.prev_log_id);
         match applied {
             Some(applied) if ids.any(|id| id.index <= applied.index && id > applied) => {
@@ -171,7 +167,7 @@ impl RaftRpc for RaftHandler {
             return Err(Status::permission_denied("only a witness copies snapshots"));
         };
         let CopySnapshotRequest { min_index, max_index } = request.into_inner();
-        let engine = self.engine();
+        let engine = &self.engine;
         let signatures = Arc::clone(&self.signatures);
         let members = engine.raft.server_metrics().borrow_watched().membership_config.clone();
         let mut parcel = None;
@@ -181,7 +177,7 @@ impl RaftRpc for RaftHandler {
             && meta.last_log_id.is_some_and(|last| (min_index..=max_index).contains(&last.index))
             && let Some(signed) = blocking(move || Ok(signatures.sign_snapshot(&snapshot))).await?
         {
-            parcel = engine.peers.upload(witness, &peer.address, signed).await?;
+            parcel = Some(engine.peers.upload(witness, &peer.address, signed).await?);
         }
         Ok(Response::new(CopySnapshotResponse { parcel }))
     }
@@ -191,7 +187,7 @@ impl RaftRpc for RaftHandler {
         _: Request<CopyLogRequest>,
     ) -> Result<Response<CopyLogResponse>, Status> {
         let (reply, copy) = oneshot::channel();
-        self.engine().log_requests.send(reply).await.map_err(stopped)?;
+        self.engine.log_requests.send(reply).await.map_err(stopped)?;
         Ok(Response::new(copy.await.map_err(stopped)??))
     }
 
@@ -206,7 +202,7 @@ impl RaftRpc for RaftHandler {
             return Ok(Response::new(refusal));
         }
         if is_witness(request.extensions()) {
-            let committed = self.engine().raft.data_metrics().borrow_watched().local_committed;
+            let committed = self.engine.raft.data_metrics().borrow_watched().local_committed;
             let checked = self.signatures.check_append(&mut rpc, committed);
             checked
                 .inspect_err(|_| self.rollbacks.record_unsigned(sender(&rpc.vote), boot_now()))?;
@@ -218,7 +214,7 @@ impl RaftRpc for RaftHandler {
             self.rollbacks.record_leader_commit(committed);
         }
         let ack = self.acks.begin(rpc.vote.leader_id.term, boot_now());
-        let answer = self.engine().raft.append_entries(rpc).await.map_err(stopped)?;
+        let answer = self.engine.raft.append_entries(rpc).await.map_err(stopped)?;
         let answer = AppendReply::of(&answer);
         match &answer {
             AppendReply::HigherVote(_) => ack.refused(),
@@ -236,7 +232,7 @@ impl RaftRpc for RaftHandler {
             return Ok(Response::new(refusal));
         }
         self.may_vote(&rpc).await?;
-        let raft = &self.engine().raft;
+        let raft = &self.engine.raft;
         let mut request = VoteRequest::new(rpc.vote, rpc.last_log_id);
         if rpc.leadership_transfer {
             let own = raft.with_raft_state(|state| *state.vote_ref()).await;
@@ -260,7 +256,7 @@ impl RaftRpc for RaftHandler {
         } else {
             self.may_vote(&rpc).await?;
         }
-        let raft = &self.engine().raft;
+        let raft = &self.engine.raft;
         let rpc = VoteRequest::new(rpc.vote, rpc.last_log_id);
         let mut reply = self.reply(&raft.pre_vote(rpc).await.map_err(stopped)?);
         reply.get_mut().applied = raft.metrics().borrow_watched().last_applied.map(|id| id.index);
@@ -283,7 +279,7 @@ impl RaftRpc for RaftHandler {
         {
             return Ok(Response::new(refusal));
         }
-        let answer = self.engine().raft.handle_transfer_leader(rpc).await.map_err(stopped)?;
+        let answer = self.engine.raft.handle_transfer_leader(rpc).await.map_err(stopped)?;
         Ok(self.reply(&answer))
     }
 
@@ -325,7 +321,7 @@ impl RaftRpc for RaftHandler {
         let term = head.vote.leader_id.term;
         let ack = self.acks.begin(term, boot_now());
         let answer =
-            self.engine().raft.install_full_snapshot(head.vote, snapshot).await.map_err(stopped)?;
+            self.engine.raft.install_full_snapshot(head.vote, snapshot).await.map_err(stopped)?;
         if answer.vote.leader_id.term > term {
             ack.refused();
         }

@@ -16,7 +16,7 @@ use miniz_oxide::deflate::compress_to_vec_zlib;
 use miniz_oxide::inflate::decompress_to_vec_zlib_with_limit;
 use sha2::{Digest, Sha256};
 use tokio::time::Instant;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::Transport;
 use crate::blocking::blocking;
@@ -75,26 +75,24 @@ pub(crate) struct ChunkedUpload {
 }
 
 impl ChunkedUpload {
-    /// Compresses `message`. Also returns the original, for a peer that does not support chunked
-    /// uploads. Concurrent uploads of the same message need different values of `salt`.
-    pub(crate) async fn of(message: Vec<u8>, salt: u64) -> Result<(Self, Vec<u8>), Status> {
+    /// Compresses `message`. Concurrent uploads of the same message need different values of `salt`.
+    pub(crate) async fn of(message: Vec<u8>, salt: u64) -> Result<Self, Status> {
         let pack = move || {
             let bytes = compress_to_vec_zlib(&message, LEVEL);
             let hash = Sha256::digest(&bytes);
             let id = u64::from_le_bytes(std::array::from_fn(|index| hash[index])) ^ salt;
-            Ok((Self { id, bytes }, message))
+            Ok(Self { id, bytes })
         };
         Ok(blocking(pack).await?)
     }
 
-    /// Returns the upload's id once the peer has all of it, or `None` if the peer's version does
-    /// not support chunked uploads. `limit` is the timeout for each piece.
+    /// Returns the upload's id once the peer has all of it. `limit` is the timeout for each piece.
     pub(crate) async fn upload(
         &self,
         transport: Transport,
         mut pace: Pace,
         limit: Duration,
-    ) -> Result<Option<u64>, Status> {
+    ) -> Result<u64, Status> {
         let mut peer = RaftClient::new(transport);
         let mut offset = 0;
         while let Some(rest) = self.bytes.get(offset..).filter(|rest| !rest.is_empty()) {
@@ -103,14 +101,13 @@ impl ChunkedUpload {
             let call = peer.upload(Piece { parcel: self.id, offset: offset as u64, bytes });
             let received = match tokio::time::timeout(limit, call).await {
                 Ok(Ok(answer)) => answer.into_inner().bytes,
-                Ok(Err(status)) if status.code() == Code::Unimplemented => return Ok(None),
                 Ok(Err(status)) => return Err(status),
                 Err(_) => return Err(Status::deadline_exceeded("the upload timed out")),
             };
             pace.handle_round_trip(sent.elapsed());
             offset = usize::try_from(received).unwrap_or(usize::MAX);
         }
-        Ok(Some(self.id))
+        Ok(self.id)
     }
 }
 
@@ -171,7 +168,7 @@ mod tests {
     #[tokio::test]
     async fn a_second_attempt_continues_the_first() {
         let message = (0..9999).map(|number| number.to_string()).collect::<String>().into_bytes();
-        let (ChunkedUpload { id, bytes }, message) = ChunkedUpload::of(message, 0).await.unwrap();
+        let ChunkedUpload { id, bytes } = ChunkedUpload::of(message.clone(), 0).await.unwrap();
         let (inbox, now) = (Inbox::default(), Instant::now());
         let send = |from: usize, to: usize, at| {
             let piece = Piece { parcel: id, offset: from as u64, bytes: bytes[from..to].to_vec() };

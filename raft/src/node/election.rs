@@ -1,8 +1,6 @@
 //! Tracks the current leader, and has the calls by which [`policy`](super::policy) changes it.
 
-use std::collections::BTreeSet;
 use std::future::Future;
-use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, NodeId};
@@ -11,10 +9,10 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::TransferLeaderRequest;
 use tokio::sync::watch;
 
+use super::settings::STORE_LIMIT;
 use super::{Raft, RaftNode};
 use crate::Vote;
 use crate::clock::boot_now;
-use crate::types::voter_sets;
 
 /// One node's view of the current leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,9 +24,6 @@ pub struct Leadership {
     pub leader_address: Option<String>,
     /// When this node first saw this leader and term; never earlier than the election.
     pub since: BootNanos,
-    /// The voter sets at the time `since`. On the leader, these are the sets of its election: a
-    /// leader changes no voter before it has observed its own leadership.
-    pub first_voter_sets: Arc<[BTreeSet<NodeId>]>,
 }
 
 impl Leadership {
@@ -79,7 +74,6 @@ fn observe(raft: &Raft, me: NodeId) -> Leadership {
         leader_address: address,
         // Read the clock after the metrics, so that `since` is later than the leader change.
         since: boot_now(),
-        first_voter_sets: voter_sets(metrics.membership_config.membership()).into(),
     }
 }
 
@@ -89,10 +83,8 @@ async fn follow(raft: Raft, me: NodeId, send: watch::Sender<Leadership>) {
         metrics.borrow_and_update();
         let seen = observe(&raft, me);
         send.send_if_modified(|now| {
-            let first = if now.is_of(&seen) { &*now } else { &seen };
-            let since = first.since;
-            let first_voter_sets = Arc::clone(&first.first_voter_sets);
-            let next = Leadership { since, first_voter_sets, ..seen };
+            let since = if now.is_of(&seen) { now.since } else { seen.since };
+            let next = Leadership { since, ..seen };
             let changed = *now != next;
             *now = next;
             changed
@@ -148,8 +140,7 @@ impl RaftNode {
         term: u64,
         limit: Duration,
     ) -> Result<(), ElectionError> {
-        let settings = self.settings();
-        let limit = limit.min(settings.election_limit() * 2 + settings.store_limit());
+        let limit = limit.min(self.settings().election_limit() * 2 + STORE_LIMIT);
         let mut leadership = self.leadership();
         let elected = leadership.wait_for(|now| now.term > term && now.leader.is_some());
         match tokio::time::timeout(limit, elected).await {

@@ -1,19 +1,18 @@
-//! One run of openraft, and the tasks that watch it.
+//! openraft, and the tasks that watch it.
 
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use leasehold_model::NodeId;
 use openraft::storage::{RaftLogReader, RaftLogStorage};
 use openraft::type_config::alias::VoteOf;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use super::heartbeat::LastRound;
 use super::round::Round;
-use super::via_leader::lent::LentStateMachine;
-use super::{Inner, Leadership, Raft, RaftSettings, StartError, compact, election, progress};
+use super::settings::{STORE_LIMIT, config};
+use super::{Leadership, Raft, RaftSettings, StartError, compact, election, progress};
 use crate::TypeConfig;
 use crate::ack::Acks;
 use crate::confirm::Confirmer;
@@ -31,14 +30,12 @@ pub(crate) struct Engine {
     pub(crate) log_requests: mpsc::Sender<LogRequest>,
     pub(super) confirmer: Confirmer,
     pub(super) stalled: watch::Receiver<Option<progress::Stall>>,
-    /// The vote that was on disk when this engine started.
+    /// The vote that was on disk at the start.
     pub(super) vote_at_start: Option<VoteOf<TypeConfig>>,
-    /// Set when this engine is stopped in order to start another. Such a stop is not a failure.
-    pub(super) is_replaced: AtomicBool,
     tasks: Vec<AbortHandle>,
 }
 
-/// The state that the successive engines of a Raft node share.
+/// What the engine is started with.
 pub(super) struct EngineContext {
     pub(super) log: LogStore,
     pub(super) compact: watch::Receiver<u64>,
@@ -67,24 +64,19 @@ impl Engine {
 }
 
 impl EngineContext {
-    /// Starts an engine. The returned receiver gets `machine` back when the engine has stopped.
-    pub(super) async fn start(
-        &mut self,
-        machine: StateMachine,
-    ) -> Result<(Arc<Engine>, oneshot::Receiver<StateMachine>), StartError> {
+    pub(super) async fn start(&mut self, machine: StateMachine) -> Result<Engine, StartError> {
         let settings = self.settings.borrow().clone();
-        let config = Arc::new(settings.config()?);
+        let config = Arc::new(config().map_err(|error| StartError::Start(error.to_string()))?);
         let timing = settings.timing;
-        let vote_at_start = self.vote().await?;
+        let vote_at_start = self.log.get_log_reader().await.read_vote().await;
+        let vote_at_start = vote_at_start.map_err(StartError::Store)?;
         let votes_from = match &vote_at_start {
             Some(vote) if vote.committed => Instant::now() + timing.election_max,
             Some(_) | None => Instant::now(),
         };
         // openraft would wait for the old leader for its whole election timeout, which lasts seconds.
         // No lease depends on that leader, so `votes_from` is enough.
-        if settings.is_patient {
-            self.log.forget_leader();
-        }
+        self.log.forget_leader();
         let peers = Peers::new(
             Arc::clone(&self.channels),
             self.settings.subscribe(),
@@ -97,16 +89,15 @@ impl EngineContext {
             signatures: Arc::clone(&self.signatures),
             rollbacks: Arc::clone(&self.rollbacks),
             spare: spare.clone(),
-            append_limit: settings.store_limit(),
+            append_limit: STORE_LIMIT,
         };
-        let (machine, returned) = LentStateMachine::new(machine);
         let raft = Raft::new(settings.node.0, config, network, self.log.clone(), machine)
             .await
             .map_err(|error| StartError::Start(error.to_string()))?;
         spare.synced.get_or_init(|| raft.watch_log_progress());
 
         let watch_leadership = election::watch(&raft, settings.node, self.leadership.clone());
-        let (stalled, watch_progress) = progress::watch(&raft, &settings);
+        let (stalled, watch_progress) = progress::watch(&raft);
         let round = Round {
             raft: raft.clone(),
             acks: Arc::clone(&self.acks),
@@ -126,8 +117,7 @@ impl EngineContext {
             tokio::spawn(compact::run(raft.clone(), self.compact.clone())).abort_handle(),
             tokio::spawn(serve_confirms).abort_handle(),
         ];
-        let is_replaced = AtomicBool::new(false);
-        let engine = Engine {
+        Ok(Engine {
             raft,
             votes_from,
             peers,
@@ -135,30 +125,7 @@ impl EngineContext {
             confirmer,
             stalled,
             vote_at_start,
-            is_replaced,
             tasks,
-        };
-        Ok((Arc::new(engine), returned))
-    }
-
-    /// Keeps the settings in step with the timing in the log. If that fails, `engines` is dropped,
-    /// and [`RaftNode::fatal`](super::RaftNode::fatal) resolves.
-    pub(super) async fn follow_timing(
-        mut self,
-        inner: Weak<Inner>,
-        engines: watch::Sender<Arc<Engine>>,
-        returned: oneshot::Receiver<StateMachine>,
-    ) -> Option<()> {
-        self.restart_until_patient(&inner, &engines, returned).await?;
-        let mut state = inner.upgrade()?.state.clone();
-        loop {
-            let wanted = self.settings.borrow().updated_by(&state.borrow_and_update());
-            self.settings.send_replace(wanted);
-            state.changed().await.ok()?;
-        }
-    }
-
-    pub(super) async fn vote(&mut self) -> Result<Option<VoteOf<TypeConfig>>, StartError> {
-        self.log.get_log_reader().await.read_vote().await.map_err(StartError::Store)
+        })
     }
 }

@@ -1,5 +1,4 @@
-//! Sends a leader's heartbeats. A leadership confirmation round counts as a heartbeat, so no extra
-//! heartbeats are sent while holders renew often enough.
+//! Sends a leader's heartbeats. A round that confirms the leadership counts as a heartbeat.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
@@ -35,7 +34,7 @@ pub(super) async fn run(inner: Weak<Inner>) -> Option<()> {
         let every = node.timing().round_interval();
         if last.lock().elapsed() >= every {
             last.record();
-            // An engine that is being replaced refuses, and the next round tries again.
+            // This fails only if Raft has stopped.
             _ = node.engine().raft.trigger().heartbeat().await;
         }
         let pause = node.pause(every.saturating_sub(last.lock().elapsed()));

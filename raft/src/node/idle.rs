@@ -3,7 +3,6 @@
 //! Renewals detect a failed member within a ttl. Raft's messages only need to detect the faults that
 //! renewals pass by, so they are [rare](IDLE_INTERVAL), and the limits on silence allow for that.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use leasehold_model::BootNanos;
@@ -18,8 +17,6 @@ pub(super) struct RenewalStatus {
     pub(super) liveness: watch::Sender<Liveness>,
     /// Whether `liveness` shows no fault, and since when that is so or not so.
     is_well: watch::Sender<(bool, BootNanos)>,
-    /// The voters have answered a renewal, so the cluster does not renew with the leader.
-    has_renewed: AtomicBool,
 }
 
 impl RaftNode {
@@ -28,7 +25,6 @@ impl RaftNode {
         let status = &self.inner.renewals;
         let is_well =
             liveness.has_quorum && !liveness.has_bad_renewal && liveness.failed.is_empty();
-        status.has_renewed.fetch_or(liveness.has_quorum, Ordering::Relaxed);
         status.liveness.send_replace(liveness);
         if status.is_well.borrow().0 != is_well {
             status.is_well.send_replace((is_well, boot_now()));
@@ -83,15 +79,6 @@ impl RaftNode {
     pub(super) fn heartbeat_allowance(&self) -> Duration {
         let (is_well, since) = *self.inner.renewals.is_well.borrow();
         let was_idle = is_well || boot_now().since(since) < self.settings().election_limit();
-        if was_idle { self.idle_interval() } else { Duration::ZERO }
-    }
-
-    /// How much longer heartbeats and reports may pause because the cluster is idle. Zero while
-    /// renewals depend on them.
-    #[must_use]
-    pub fn idle_interval(&self) -> Duration {
-        let may_idle = self.inner.settings.borrow().is_patient
-            || self.inner.renewals.has_renewed.load(Ordering::Relaxed);
-        IDLE_INTERVAL * u32::from(may_idle)
+        if was_idle { IDLE_INTERVAL } else { Duration::ZERO }
     }
 }

@@ -7,7 +7,7 @@
 //!
 //! The reply carries an elected leader's vote. The local Raft receives that vote in the form of a
 //! delayed heartbeat from that leader, which Raft tolerates. Raft's response is discarded. So no
-//! leader counts an acknowledgement, no lease depends on the response, and [`Acks`](crate::ack::Acks) records
+//! leader counts an acknowledgement, and [`Acks`](crate::ack::Acks) records
 //! nothing. Each leader's vote is passed on only once. Otherwise two members could keep reporting a
 //! dead leader to each other, and it would seem alive.
 
@@ -121,7 +121,7 @@ impl RaftNode {
         if self.inner.leadership.borrow().is_leader {
             return self.has_leader();
         }
-        boot_now().since(self.inner.acks.latest_before(u64::MAX)) < self.leader_silence_limit()
+        boot_now().since(self.inner.acks.latest()) < self.leader_silence_limit()
     }
 
     /// A peer with another history may have removed this node there. A removal in this node's own
@@ -170,7 +170,7 @@ impl RaftNode {
     /// the time to reach this node.
     pub(super) async fn may_be_rolled_back(&self) -> bool {
         let has_replies = self.ask_for_applied().await;
-        let silence = boot_now().since(self.inner.acks.latest_before(u64::MAX));
+        let silence = boot_now().since(self.inner.acks.latest());
         (!has_replies && silence < IDLE_INTERVAL + self.settings().connection_timeout())
             || self.lacks_committed_entries().await
             || *self.inner.removed.borrow()
@@ -268,11 +268,11 @@ impl RaftNode {
     }
 
     /// Whether the leader of `term` has sent this node a message during the last `within`, allowing
-    /// for [rare](Self::idle_interval) heartbeats.
+    /// for [rare](IDLE_INTERVAL) heartbeats.
     #[must_use]
     pub fn leader_sent_within(&self, term: u64, within: Duration) -> bool {
         let last_message = self.inner.acks.latest_of(term);
-        last_message.is_some_and(|at| boot_now().since(at) < within + self.idle_interval())
+        last_message.is_some_and(|at| boot_now().since(at) < within + IDLE_INTERVAL)
     }
 
     /// The members that have recently asked this node who leads.

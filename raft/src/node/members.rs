@@ -48,11 +48,6 @@ pub enum MembershipError {
     Unknown(String),
 }
 
-/// Whether the nodes that `agree` are a majority of every voter set.
-pub(super) fn is_quorum(voter_sets: &[BTreeSet<NodeId>], agree: impl Fn(NodeId) -> bool) -> bool {
-    voter_sets.iter().all(|set| set.iter().filter(|node| agree(**node)).count() > set.len() / 2)
-}
-
 impl RaftNode {
     #[must_use]
     pub fn members(&self) -> Members {

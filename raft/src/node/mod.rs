@@ -1,7 +1,7 @@
 //! One member's Raft node: a wrapper around openraft.
 //!
-//! It commits entries, confirms leadership, reports when it last acknowledged a leader, and
-//! transfers leadership on request. It does not decide who may hold a lease.
+//! It commits entries, confirms leadership, and transfers leadership on request. It does not decide
+//! who may hold a lease.
 
 mod compact;
 mod election;
@@ -19,13 +19,11 @@ mod round;
 mod settings;
 mod spare_vote;
 mod status;
-mod via_leader;
 mod witness;
 
 #[cfg(test)]
 mod tests;
 
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -42,9 +40,8 @@ pub(crate) use engine::Engine;
 pub(crate) use leader_discovery::LeaderDiscovery;
 pub use members::{Members, MembershipError};
 pub use propose::{ProposeError, Proposed};
-pub use settings::{RaftSettings, SettingsError};
+pub use settings::RaftSettings;
 pub use status::Status;
-pub use via_leader::acknowledged::{Acknowledged, Acknowledgement, LastAcknowledgedError};
 
 use crate::TypeConfig;
 use crate::ack::Acks;
@@ -52,13 +49,13 @@ use crate::clock::boot_now;
 use crate::histories::Histories;
 use crate::network::{CallerLookup, Channels, Inbox, RaftHandler, RaftService, Signatures};
 use crate::rollback::RollbackCheck;
-use crate::store::Opened;
+use crate::store::{Opened, StateMachine};
 use crate::types::Peer;
 use engine::EngineContext;
 
 /// openraft on Leasehold's store. The type is not generic, so that only this crate compiles
 /// openraft's code.
-pub(crate) type Raft = openraft::Raft<TypeConfig, via_leader::lent::LentStateMachine>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
 /// A single-node election waits only for the disk, which may be slow on a busy machine.
 const FOUNDED_WITHIN: Duration = Duration::from_secs(30);
@@ -66,8 +63,6 @@ const FOUNDED_WITHIN: Duration = Duration::from_secs(30);
 /// Why Raft did not start, or a cluster could not be founded.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    #[error(transparent)]
-    Settings(#[from] SettingsError),
     #[error("cannot read the Raft log: {0}")]
     Store(std::io::Error),
     #[error("cannot start Raft: {0}")]
@@ -106,7 +101,7 @@ pub struct RaftNode {
 
 struct Inner {
     node: NodeId,
-    engines: watch::Receiver<Arc<Engine>>,
+    engine: Arc<Engine>,
     state: watch::Receiver<Arc<State>>,
     leadership: watch::Receiver<Leadership>,
     removed: watch::Sender<bool>,
@@ -121,7 +116,6 @@ struct Inner {
     signatures: Arc<Signatures>,
     rollbacks: Arc<RollbackCheck>,
     histories: Arc<Histories>,
-    /// The tasks that outlive an engine.
     tasks: OnceLock<[AbortHandle; 5]>,
 }
 
@@ -134,7 +128,7 @@ impl Drop for Inner {
 impl Inner {
     fn end_tasks(&self) {
         self.tasks.get().into_iter().flatten().for_each(AbortHandle::abort);
-        self.engines.borrow().end_tasks();
+        self.engine.end_tasks();
     }
 }
 
@@ -175,15 +169,12 @@ impl RaftNode {
             rollbacks: Arc::default(),
             histories: Arc::new(Histories::new(node, state.clone())),
             leadership: watch::Sender::default(),
-            // Earlier acknowledgements are unknown, so the current time counts as one. That is
-            // safe, because nothing is acknowledged until openraft runs.
             acks: Acks::new(boot_now()),
         };
-        let (engine, returned) = context.start(state_machine).await?;
-        let engines = watch::Sender::new(engine);
+        let engine = Arc::new(context.start(state_machine).await?);
         let inner = Arc::new(Inner {
             node,
-            engines: engines.subscribe(),
+            engine,
             state,
             leadership: context.leadership.subscribe(),
             removed: watch::Sender::default(),
@@ -201,7 +192,7 @@ impl RaftNode {
             tasks: OnceLock::new(),
         });
         let tasks = [
-            tokio::spawn(context.follow_timing(Arc::downgrade(&inner), engines, returned)),
+            tokio::spawn(follow_timing(inner.state.clone(), context.settings)),
             tokio::spawn(policy::run(Arc::downgrade(&inner))),
             tokio::spawn(heartbeat::run(Arc::downgrade(&inner))),
             tokio::spawn(leader_discovery::run(Arc::downgrade(&inner))),
@@ -218,7 +209,7 @@ impl RaftNode {
         let inner = &self.inner;
         RaftHandler {
             me: inner.node,
-            engines: inner.engines.clone(),
+            engine: Arc::clone(&inner.engine),
             acks: Arc::clone(&inner.acks),
             inbox: Arc::clone(&inner.inbox),
             discovery: Arc::clone(&inner.discovery),
@@ -273,16 +264,15 @@ impl RaftNode {
         self.inner.settings.borrow().clone()
     }
 
-    fn engine(&self) -> Arc<Engine> {
-        self.inner.engines.borrow().clone()
+    fn engine(&self) -> &Engine {
+        &self.inner.engine
     }
 
     /// How long a member may leave the leader's messages unanswered before it counts as unreachable.
     /// A member replies to nothing while it stores an entry.
     #[must_use]
     pub fn reply_limit(&self) -> Duration {
-        let settings = self.settings();
-        settings.timing.ttl + settings.time_for_syncs(3)
+        self.timing().ttl + settings::time_for_syncs(3)
     }
 
     /// How long a connection between members may go without a response before it is closed.
@@ -319,19 +309,24 @@ impl RaftNode {
     /// Resolves with the reason when Raft has failed fatally. The process must then exit. Otherwise
     /// the process would appear healthy while doing nothing.
     pub async fn fatal(&self) -> String {
-        let mut engines = self.inner.engines.clone();
-        loop {
-            let engine = engines.borrow_and_update().clone();
-            let why = status::wait_for_fatal(&engine.raft).await;
-            if !engine.is_replaced.load(Ordering::SeqCst) || engines.changed().await.is_err() {
-                return why;
-            }
-        }
+        status::wait_for_fatal(&self.engine().raft).await
     }
 
     /// Stops Raft. A leader with peers should transfer its leadership first.
     pub async fn shutdown(&self) {
         self.inner.end_tasks();
         self.engine().stop().await;
+    }
+}
+
+/// Keeps the settings in step with the timing in the log.
+async fn follow_timing(
+    mut states: watch::Receiver<Arc<State>>,
+    settings: watch::Sender<RaftSettings>,
+) -> Option<()> {
+    loop {
+        let state = states.borrow_and_update().clone();
+        settings.send_modify(|own| own.timing = state.timing(own.timing).for_control());
+        states.changed().await.ok()?;
     }
 }

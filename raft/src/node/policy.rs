@@ -12,8 +12,10 @@ use leasehold_raft_core::leadership::{
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::settings::{STORE_LIMIT, time_for_syncs};
 use super::{ElectionError, Inner, Members, RaftNode, status};
 use crate::clock::boot_now;
+use crate::lease::IDLE_INTERVAL;
 
 /// An election waits for the syncs of the candidate's vote, the voters' votes and the result.
 const SYNCS: u32 = 3;
@@ -112,13 +114,9 @@ impl RaftNode {
     /// Returns the time until the policy's next timer.
     async fn poll_policy(&self) -> Option<Duration> {
         let engine = self.engine();
-        let settings = self.settings();
-        let timing = settings.timing;
+        let timing = self.timing();
         // The only voter must first find out whether it was rolled back.
-        engine
-            .raft
-            .runtime_config()
-            .elect(!settings.is_patient || !status::votes_alone(&engine.raft));
+        engine.raft.runtime_config().elect(!status::votes_alone(&engine.raft));
         let peers = self.peers();
         let now = boot_now();
         let mut decision = self.policy().poll(&peers, now);
@@ -127,7 +125,7 @@ impl RaftNode {
             |vote: crate::Vote| vote.committed && vote.leader_id.voted_for != peers.node.0;
         let awaits_leader = engine.vote_at_start.is_some_and(had_leader)
             && Instant::now() < engine.votes_from + timing.election_max;
-        if decision.is_none() && !peers.is_led && !awaits_leader && settings.is_patient {
+        if decision.is_none() && !peers.is_led && !awaits_leader {
             let vote = self.vote().await.ok()?;
             let vote = Vote { term: vote.leader_id.term, is_elected: vote.committed };
             let pause = rand::random_range(timing.election_min..timing.election_max);
@@ -213,7 +211,7 @@ impl RaftNode {
             (node, peer)
         };
         let is_stalled = self.engine().stalled.borrow().is_some();
-        let is_recent = |ago| ago < self.settings().store_limit();
+        let is_recent = |ago| ago < STORE_LIMIT;
         Peers {
             node: self.node(),
             term: leadership.term,
@@ -234,9 +232,9 @@ impl RaftNode {
         let settings = self.settings();
         Limits {
             ttl: settings.timing.ttl,
-            idle: self.idle_interval(),
+            idle: IDLE_INTERVAL,
             election_max: settings.timing.election_max,
-            syncs: settings.time_for_syncs(SYNCS),
+            syncs: time_for_syncs(SYNCS),
         }
     }
 

@@ -12,7 +12,8 @@ use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::{Raft, RaftSettings};
+use super::Raft;
+use super::settings::STORE_LIMIT;
 
 /// What the oldest pending entry is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -66,10 +67,9 @@ impl OldestPending {
 /// Returns a receiver that reports whether the log is stalled, and the task that updates it.
 pub(super) fn watch(
     raft: &Raft,
-    settings: &RaftSettings,
 ) -> (watch::Receiver<Option<Stall>>, impl Future<Output = ()> + Send + 'static + use<>) {
     let (stalled, seen) = watch::channel(None);
-    (seen, follow(raft.clone(), settings.store_limit(), stalled))
+    (seen, follow(raft.clone(), STORE_LIMIT, stalled))
 }
 
 async fn follow(raft: Raft, limit: Duration, stalled: watch::Sender<Option<Stall>>) {

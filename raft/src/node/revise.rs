@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use leasehold_model::{Config, NodeId};
-use leasehold_raft_core::state::{CHANGES, Command, NextStep, Note, Outcome, State, is_small};
+use leasehold_raft_core::state::{Command, NextStep, Note, Outcome, State, is_small};
 use tonic::Status;
 
 use super::{ProposeError, Proposed, RaftNode};
@@ -24,7 +24,7 @@ impl RaftNode {
         wrap: impl Fn(Command) -> Command,
         is_wanted: impl Fn() -> bool,
     ) -> Result<Proposed, ProposeError> {
-        if base.common_format() < CHANGES || is_small(&next) {
+        if is_small(&next) {
             return match self
                 .propose_local(wrap(Command::apply_whole(next, Some(base.revision), note)))
                 .await
@@ -65,14 +65,8 @@ impl RaftNode {
     }
 
     /// Sends `message` to a member without delaying heartbeats. Returns the id that the member
-    /// passes to [`collect`](Self::collect). Returns `None` if the member's version does not
-    /// support chunked uploads.
-    pub async fn upload(
-        &self,
-        to: NodeId,
-        address: &str,
-        message: Vec<u8>,
-    ) -> Result<Option<u64>, Status> {
+    /// passes to [`collect`](Self::collect).
+    pub async fn upload(&self, to: NodeId, address: &str, message: Vec<u8>) -> Result<u64, Status> {
         self.engine().peers.upload(to, address, message).await
     }
 

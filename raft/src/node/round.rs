@@ -27,8 +27,7 @@ impl Round {
     pub(super) async fn run(&self) -> Result<(), NotLeader> {
         self.check_progress()?;
         let limit = self.settings.borrow().confirm_limit();
-        // A leader counts itself in its quorum, so record that as an acknowledgement. The term read
-        // here may be stale, which only makes the record more conservative.
+        // A leader counts itself in its quorum, so record that as an acknowledgement.
         let ack = self.acks.begin(status::term(&self.raft), boot_now());
         let proof = tokio::time::timeout(limit, self.prove(limit)).await;
         if let Err(refusal) = proof.unwrap_or_else(|_| Err(NotLeader::no_quorum(limit))) {
@@ -54,8 +53,7 @@ impl Round {
                 RaftError::APIError(_) => NotLeader::no_quorum(limit),
                 RaftError::Fatal(_) => NotLeader::stopped(),
             })?;
-        // Wait until the entries of earlier leaders are applied. With an older state, the leader
-        // could approve a lease that has since been granted to another node.
+        // Wait until the entries of earlier leaders are applied. A read must see them.
         linearizer.await_ready(&self.raft).await.map_err(|_| NotLeader::stopped())?;
         Ok(())
     }

@@ -1,11 +1,10 @@
-//! Validates the timing and converts it to openraft's configuration.
+//! openraft's configuration, and the time limits that follow from the timing.
 
 use std::time::Duration;
 
 use leasehold_model::NodeId;
 use leasehold_raft_core::lease::Timing;
-use leasehold_raft_core::state::State;
-use openraft::{Config, SnapshotPolicy, StepDownPolicy};
+use openraft::{Config, ConfigError, SnapshotPolicy, StepDownPolicy};
 
 use crate::latency::LOG_SYNC;
 use crate::network::Pace;
@@ -18,10 +17,14 @@ const ENTRIES_KEPT: u64 = 1000;
 /// The timeout of one attempt to send a snapshot.
 const SNAPSHOT_LIMIT: Duration = Duration::from_secs(60);
 
-/// The range of a patient Raft's election timeout. It outlasts a rare heartbeat and a slow sync. It does
-/// not depend on the timing, because openraft reads it only at startup.
-const PATIENT_ELECTION: (Duration, Duration) =
-    (Duration::from_millis(2500), Duration::from_secs(3));
+/// The range of openraft's election timeout. No lease depends on the leader, so Raft waits for
+/// seconds before it gives up on a disk or a leader. A leader that has failed is replaced at once all
+/// the same, because its renewals stop.
+const ELECTION_MIN: Duration = Duration::from_millis(2500);
+const ELECTION_MAX: Duration = Duration::from_secs(3);
+
+/// How long a member may take to store an entry.
+pub(super) const STORE_LIMIT: Duration = ELECTION_MAX;
 
 /// A busy machine needs this long for a TLS handshake.
 const CONNECTION_TIMEOUT_MIN: Duration = Duration::from_millis(70);
@@ -35,78 +38,49 @@ pub struct RaftSettings {
     pub address: String,
     /// The initial timing, used until the log changes it.
     pub timing: Timing,
-    /// The cluster renews with the voters. No lease then depends on the leader, so Raft waits for
-    /// seconds before it gives up on a disk or a leader. A leader that has failed is replaced at
-    /// once all the same, because its renewals stop.
-    pub is_patient: bool,
 }
 
-/// The timing is not a valid openraft configuration.
-#[derive(Clone, Debug, thiserror::Error)]
-#[error("invalid Raft timing: {0}")]
-pub struct SettingsError(String);
+pub(super) fn config() -> Result<Config, ConfigError> {
+    Config {
+        cluster_name: "leasehold".to_owned(),
+        // `heartbeat.rs` sends the heartbeats. `heartbeat_interval` only sets their timeout, so use
+        // the longest interval that openraft allows.
+        enable_heartbeat: false,
+        heartbeat_interval: millis(ELECTION_MIN) - 1,
+        election_timeout_min: millis(ELECTION_MIN),
+        election_timeout_max: millis(ELECTION_MAX),
+        install_snapshot_timeout: millis(SNAPSHOT_LIMIT),
+        snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_EVERY),
+        max_in_snapshot_log_to_keep: ENTRIES_KEPT,
+        replication_lag_threshold: SNAPSHOT_EVERY * 2,
+        // Retry quickly, so that a returning peer catches up soon. Reconnecting is cheap.
+        backoff: Some("20ms 50ms 100ms ...250ms".to_owned()),
+        // Favour the latency of a single entry over throughput.
+        broadcast_submitted_on_append: Some(true),
+        enable_pre_vote: Some(true),
+        // A restarted leader may have been rolled back, so it must be elected again.
+        enable_leader_restore: Some(false),
+        // The daemon decides when a removed leader steps down: only after the daemon has dealt
+        // with the leader's leases.
+        removed_leader_step_down: StepDownPolicy::Never,
+        // A leader without a quorum keeps sending heartbeats, so that a returning member
+        // finds it at once. If the others could do better, its renewals fail, and they replace it.
+        quorum_loss_probe_interval: None,
+        // A member that was restored from a disk snapshot gets the missing entries again.
+        allow_log_reversion: Some(true),
+        // `policy.rs` turns elections on, except for the only voter.
+        enable_elect: false,
+        ..Config::default()
+    }
+    .validate()
+}
+
+/// The time to allow for `count` syncs in a row.
+pub(super) fn time_for_syncs(count: u32) -> Duration {
+    LOG_SYNC.recent() * count
+}
 
 impl RaftSettings {
-    /// These settings with the changes that `state` asks for.
-    pub(super) fn updated_by(&self, state: &State) -> Self {
-        Self {
-            timing: state.timing(self.timing).for_control(),
-            is_patient: self.is_patient || state.renews_with_voters(),
-            ..self.clone()
-        }
-    }
-
-    pub(super) fn config(&self) -> Result<Config, SettingsError> {
-        let (min, max) = self.election_timeout();
-        let (min, max) = (millis(min), millis(max));
-        if min < 2 {
-            return Err(SettingsError("election_min must be at least 2 ms".to_owned()));
-        }
-        Config {
-            cluster_name: "leasehold".to_owned(),
-            // `heartbeat.rs` sends the heartbeats. `heartbeat_interval` only sets their timeout, so use
-            // the longest interval that openraft allows.
-            enable_heartbeat: false,
-            heartbeat_interval: min - 1,
-            election_timeout_min: min,
-            election_timeout_max: max,
-            install_snapshot_timeout: millis(SNAPSHOT_LIMIT),
-            snapshot_policy: SnapshotPolicy::LogsSinceLast(SNAPSHOT_EVERY),
-            max_in_snapshot_log_to_keep: ENTRIES_KEPT,
-            replication_lag_threshold: SNAPSHOT_EVERY * 2,
-            // Retry quickly, so that a returning peer catches up soon. Reconnecting is cheap.
-            backoff: Some("20ms 50ms 100ms ...250ms".to_owned()),
-            // Favour the latency of a single entry over throughput.
-            broadcast_submitted_on_append: Some(true),
-            enable_pre_vote: Some(true),
-            // A restarted leader has forgotten its approvals, so it must be elected again.
-            enable_leader_restore: Some(false),
-            // The daemon decides when a removed leader steps down: only after the daemon has dealt
-            // with the leader's leases.
-            removed_leader_step_down: StepDownPolicy::Never,
-            // A patient leader without a quorum keeps sending heartbeats, so that a returning member
-            // finds it at once. If the others could do better, its renewals fail, and they replace it.
-            quorum_loss_probe_interval: (!self.is_patient).then_some(max * 2),
-            // A member that was restored from a disk snapshot gets the missing entries again.
-            allow_log_reversion: Some(true),
-            // `policy.rs` turns elections on, except for the only voter.
-            enable_elect: !self.is_patient,
-            ..Config::default()
-        }
-        .validate()
-        .map_err(|error| SettingsError(error.to_string()))
-    }
-
-    fn election_timeout(&self) -> (Duration, Duration) {
-        let Timing { election_min, election_max, .. } = self.timing;
-        if self.is_patient { PATIENT_ELECTION } else { (election_min, election_max) }
-    }
-
-    /// How long a member may take to store an entry.
-    pub(super) fn store_limit(&self) -> Duration {
-        self.election_timeout().1
-    }
-
     /// The size limit of one part of a revision. Compressed, a part takes two or three pieces of a
     /// chunked upload.
     pub(super) fn part_bytes(&self) -> u64 {
@@ -115,19 +89,14 @@ impl RaftSettings {
 
     /// The timeout of one leadership confirmation round.
     pub(super) fn confirm_limit(&self) -> Duration {
-        self.timing.election_max + self.time_for_syncs(1)
-    }
-
-    /// The time that a patient Raft allows for `count` syncs in a row.
-    pub(super) fn time_for_syncs(&self, count: u32) -> Duration {
-        if self.is_patient { LOG_SYNC.recent() * count } else { Duration::ZERO }
+        self.timing.election_max + time_for_syncs(1)
     }
 
     /// The timeout of a proposal, which allows for an election in between.
     pub(crate) fn propose_limit(&self) -> Duration {
         self.timing.election_max * 4
             + Duration::from_secs(1)
-            + self.time_for_syncs(5).min(self.store_limit() * 2)
+            + time_for_syncs(5).min(STORE_LIMIT * 2)
     }
 
     /// The timeout of a requested election or leadership transfer.
@@ -142,7 +111,7 @@ impl RaftSettings {
         let Timing { election_max, heartbeat, .. } = self.timing;
         let timeout = election_max.max(heartbeat * 4).max(CONNECTION_TIMEOUT_MIN);
         // A rare call is pinged at once, so the time before a ping does not add to its timeout.
-        if self.is_patient { timeout * 7 / 4 } else { timeout }
+        timeout * 7 / 4
     }
 }
 

@@ -69,7 +69,7 @@ impl RaftNode {
             return self.status().millis_since_quorum_ack.map(Duration::from_millis);
         }
         // A leader that cannot connect to this node may still reply to this node's requests.
-        let last_contact = self.inner.acks.latest_before(u64::MAX).max(self.last_leader_reply());
+        let last_contact = self.inner.acks.latest().max(self.last_leader_reply());
         leadership.leader.map(|_| boot_now().since(last_contact))
     }
 }

@@ -126,14 +126,7 @@ pub(crate) async fn admit(site: &Environment, raft: &RaftNode, host: usize) -> O
     }
     let ListedMember { name, address, role } = listed(site, host);
     let replaces = raft.state().borrow().node_named(&name).map(|(node, _)| node);
-    let command = if site.old_runs == 0 {
-        Command::Enrol { name, address, role, replaces }
-    } else {
-        // The old version has no cluster file.
-        let (hash, expires_unix_ms) = (format!("token-{name}"), u64::MAX);
-        raft.propose(Command::AddToken { hash: hash.clone(), role, expires_unix_ms }).await.ok()?;
-        Command::Admit { token_hash: hash, name, address }
-    };
+    let command = Command::Enrol { name, address, role, replaces };
     let proposed = raft.propose(command).await.ok()?;
     let Outcome::Admitted { node, .. } = proposed.outcome else { return None };
     Some(node)

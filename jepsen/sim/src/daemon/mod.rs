@@ -18,7 +18,7 @@ mod stop;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use leasehold_model::{BootNanos, NodeId, Role};
+use leasehold_model::{NodeId, Role};
 use leasehold_node_lease::{
     LeaseService, Outages, ReportSender, ToLeader, ToVoters, calling_node, forks, governor,
     membership,
@@ -64,7 +64,6 @@ pub(crate) struct Parts {
     pub(crate) timing: Timing,
     /// The log format that this daemon announces.
     pub(crate) format: u8,
-    pub(crate) is_patient: bool,
     pub(crate) plant: Option<Plant>,
     pub(crate) disk: Disk,
     pub(crate) dir: PathBuf,
@@ -118,7 +117,6 @@ async fn serve(
         name: parts.name.clone(),
         address: address_of(parts.host()),
         timing: parts.timing,
-        is_patient: parts.is_patient,
     };
     let wires: Arc<dyn Channels> =
         Arc::new(Wires { life: parts.life, network: parts.network.clone(), moved: parts.moved });
@@ -158,7 +156,7 @@ async fn serve(
     if parts.plant == Some(Plant::LeaderUnreached) {
         tokio::spawn(invent_reports(raft.clone()));
     }
-    tokio::spawn(note_leadership(parts.clone(), raft.clone(), governor.clone()));
+    tokio::spawn(note_leadership(parts.clone(), raft.clone()));
     tokio::spawn(membership::reconcile(raft.clone()));
     tokio::spawn(note_voters(parts.clone(), raft.clone()));
     if parts.shape.has_arbiter && parts.role() == Role::Director {
@@ -206,7 +204,7 @@ async fn note_voters(parts: Parts, raft: RaftNode) -> Option<()> {
 }
 
 /// Writes changes of leadership into the trace.
-async fn note_leadership(parts: Parts, raft: RaftNode, governor: governor::Handle) {
+async fn note_leadership(parts: Parts, raft: RaftNode) {
     let (mut leadership, mut noted) = (raft.leadership(), None);
     while leadership.changed().await.is_ok() {
         let term = leadership.borrow_and_update().own_term();
@@ -215,8 +213,5 @@ async fn note_leadership(parts: Parts, raft: RaftNode, governor: governor::Handl
         }
         let what = if term.is_some() { "leads" } else { "deposed" };
         parts.world.lock().note(parts.host(), what, &json!(term));
-        if let Some(term) = term.filter(|_| parts.plant == Some(Plant::NoWaitAfterElection)) {
-            governor.takeover_bound(term, BootNanos(0)).await;
-        }
     }
 }

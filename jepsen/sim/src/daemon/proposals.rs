@@ -9,7 +9,7 @@ use leasehold_raft::leadership::Reason;
 use leasehold_raft::lease::{Profile, Timing};
 use leasehold_raft::node::Proposed;
 use leasehold_raft::state::{
-    Cause, Command, FORMAT, ForkId, MigrationChange, Note, Outcome, Part, State, TimingSource,
+    Cause, Command, ForkId, MigrationChange, Note, Outcome, Part, State, TimingSource,
 };
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -128,9 +128,7 @@ async fn record_start(parts: Parts, raft: RaftNode) {
         } else if node == FOUNDER && state.cluster.is_empty() {
             let (name, address) = ("host-0".to_owned(), address_of(0));
             Command::Found { cluster: CLUSTER.to_owned(), name, address }
-        } else if let Some(default) =
-            state.next_default().filter(|_| node == FOUNDER && format == FORMAT)
-        {
+        } else if let Some(default) = state.next_default().filter(|_| node == FOUNDER) {
             if default == Command::AutoQuorum && parts.plant == Some(Plant::DynamicByDefault) {
                 Command::DynamicQuorum(true)
             } else {
@@ -242,8 +240,7 @@ async fn revoke(
     holder: Option<NodeId>,
 ) -> Result<(), String> {
     let state = raft.state().borrow().clone();
-    // Where the leader confirms renewals, only the leader knows when a lease may end.
-    let lease = state.leases.get(&group).filter(|_| state.renews_with_voters());
+    let lease = state.leases.get(&group);
     let holder = holder.filter(|node| state.role_of(*node) == Some(Role::Director));
     let (Some(lease), Some(holder)) = (lease, holder) else { return Ok(()) };
     propose(raft, Command::Grant { group, holder, replaces: lease.epoch, cause: Cause::Expired })
@@ -260,10 +257,6 @@ async fn vote(parts: &Parts, raft: &RaftNode, node: NodeId, votes: bool) -> Resu
         return Err(why);
     }
     parts.world.lock().note(parts.host(), "voters_changed", &json!({"node": node, "votes": votes}));
-    // An older leader must not change the voters right after its election.
-    if !raft.state().borrow().renews_with_voters() {
-        return Ok(());
-    }
     let change = async { if votes { raft.promote(node).await } else { raft.demote(node).await } };
     let changed = tokio::time::timeout(VOTE_WITHIN, change).await;
     changed.map_err(|error| error.to_string())?.map_err(|error| error.to_string())

@@ -16,7 +16,7 @@ use leasehold_node_core::quorum::bootstrap::{HostState, MemberIdentity};
 use leasehold_raft::identity::Caller;
 use leasehold_raft::lease::Timing;
 use leasehold_raft::node::RaftNode;
-use leasehold_raft::state::{FORMAT, State, VOTER_RENEWALS};
+use leasehold_raft::state::{FORMAT, State};
 use leasehold_random::Random;
 use prost::bytes::Bytes;
 use serde_json::{Value, json};
@@ -55,7 +55,7 @@ pub(crate) struct Environment {
     pub(crate) listed: Range<usize>,
     pub(crate) moved: Moved,
     pub(crate) timing: Timing,
-    /// In this many runs, each daemon claims a version that renews only with the leader.
+    /// In this many runs, each daemon announces the format before the current format.
     pub(crate) old_runs: u64,
     pub(crate) plant: Option<Plant>,
     pub(crate) world: Shared,
@@ -200,8 +200,7 @@ impl Host {
             moved: self.site.moved,
             is_stopping: is_stopping.clone(),
             timing: self.site.timing,
-            is_patient: self.site.old_runs == 0,
-            format: if self.starts > self.site.old_runs { FORMAT } else { VOTER_RENEWALS - 1 },
+            format: if self.starts > self.site.old_runs { FORMAT } else { FORMAT - 1 },
             plant: self.site.plant,
             disk: self.disk.clone(),
             dir: self.dir.clone(),

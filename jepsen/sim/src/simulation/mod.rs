@@ -150,7 +150,7 @@ pub fn run(settings: Settings) -> Outcome {
 
 impl Simulation {
     fn new(settings: Settings, scratch: &std::path::Path) -> Self {
-        let Settings { seed, shape, plant, tests_members, .. } = settings;
+        let Settings { seed, shape, plant, .. } = settings;
         let hosts = shape.hosts();
         let timing = Timing::profile(settings.profile);
         let stream = |purpose| Random::for_purpose(settings.seed, purpose);
@@ -167,17 +167,7 @@ impl Simulation {
         let ledger = Arc::default();
         // Every fourth cluster begins on an old version, and is upgraded as its daemons restart. A
         // host's first run only joins. That version has no client checks.
-        let can_be_old = !tests_members
-            && !settings.tests_placement
-            && !settings.tests_cloud
-            && !settings.tests_alerts
-            && !settings.tests_migration
-            && !settings.is_dynamic
-            && !shape.is_pair();
-        let old_runs = match plant {
-            Some(Plant::NoWaitAfterElection) => u64::MAX,
-            Some(_) | None => 2 * u64::from(seed.is_multiple_of(4) && can_be_old),
-        };
+        let old_runs = 2 * u64::from(seed.is_multiple_of(4));
         let scratch = scratch.to_owned();
         let (listed, moved) = (0..hosts, Moved::default());
         let site = Environment {

@@ -25,7 +25,7 @@ use crate::director::guard::watchdog;
 use crate::director::kernel::lifetime;
 use crate::director::{guard, leftovers};
 use crate::member::dial::Dialer;
-use crate::member::{self, clones, incarnation, listen, saved_outages};
+use crate::member::{self, clones, incarnation, listen, old_members, saved_outages};
 use crate::support::paths::{JOURNALS, pin_dir};
 
 pub struct Settings {
@@ -77,6 +77,7 @@ async fn start(settings: Settings) -> anyhow::Result<()> {
     let role = directory.settings().role;
     let dialer = Arc::new(Dialer { identity: directory.identity(), sources: Sources::default() });
     clones::refuse(directory.settings(), &dialer).await?;
+    let may_meet_old_members = old_members::refuse(&directory, &dialer).await?;
     let mut watchdog = None;
     if role == Role::Director {
         std::fs::create_dir_all(JOURNALS).with_context(|| format!("creating {JOURNALS}"))?;
@@ -101,12 +102,15 @@ async fn start(settings: Settings) -> anyhow::Result<()> {
             name: directory.settings().name.clone(),
             address: directory.settings().address().to_owned(),
             timing,
-            is_patient: member::timing::is_patient(&directory),
         },
         store,
         dialer.clone(),
     )
     .await?;
+    if may_meet_old_members {
+        let settings = directory.settings().clone();
+        tokio::spawn(old_members::exit_if_any_appears(settings, dialer.clone(), raft.state()));
+    }
     let taken = first_takeover::taken(&served, fence.as_ref().map(|(_, gate)| gate))?;
     let first_report = first_report(role, taken.clone()).await?;
     let parts = Parts {

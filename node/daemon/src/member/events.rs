@@ -13,7 +13,7 @@ use leasehold_node_core::observability::events::{
 use leasehold_node_lease::{ReportSender, governor, view};
 use leasehold_raft::clock::{boot_now, unix_ms};
 use leasehold_raft::node::RaftNode;
-use leasehold_raft::state::{Command, EVENTS, Event, EventKind, JournalRecord, LINEAGE};
+use leasehold_raft::state::{Command, Event, EventKind, JournalRecord, LINEAGE};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, watch};
 
@@ -92,9 +92,8 @@ impl Recorder {
     /// Proposes the oldest queued events, and returns whether any were committed. The rest stay queued.
     async fn record(&self, has_full_disk: bool) -> bool {
         let Self { reporter: Reporter { node, outbox }, raft } = self;
-        let is_read = raft.state().borrow().common_format() >= EVENTS;
         let news = outbox.borrow().next_entry(has_full_disk);
-        if news.is_empty() || !is_read || !raft.has_leader() {
+        if news.is_empty() || !raft.has_leader() {
             return false;
         }
         if let Err(error) = raft.propose(Command::Record { news: news.clone() }).await {

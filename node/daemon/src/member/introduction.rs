@@ -1,7 +1,6 @@
 //! Records in the log that this daemon has started, which log format version the daemon can read,
 //! and its spare addresses.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -17,14 +16,6 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// A start that a leader still refuses after this long is logged.
 const LOG_AFTER: Duration = Duration::from_secs(10);
-
-/// Records this start in the log. Until the daemon exits, proposes the same entry again whenever
-/// that is needed.
-pub(crate) async fn run(raft: RaftNode, settings: Settings, incarnation: u64) {
-    let node = settings.node;
-    record_start(&raft, settings, incarnation).await;
-    repeat(&raft, Command::Started { node, incarnation, format: FORMAT }).await;
-}
 
 /// Records the spare addresses of `settings`, once every member can read that entry.
 pub(crate) async fn record_spare_addresses(raft: RaftNode, settings: Settings) -> Option<()> {
@@ -45,7 +36,7 @@ pub(crate) async fn record_spare_addresses(raft: RaftNode, settings: Settings) -
 }
 
 /// Founds the cluster if this is its first node, and records this start in the log.
-async fn record_start(raft: &RaftNode, settings: Settings, incarnation: u64) {
+pub(crate) async fn run(raft: RaftNode, settings: Settings, incarnation: u64) {
     if settings.node == NodeId(1) {
         match raft.found().await {
             // `Founded` means that an earlier run founded the cluster.
@@ -97,40 +88,6 @@ async fn record_start(raft: &RaftNode, settings: Settings, incarnation: u64) {
                 tracing::debug!(%error, "cannot record this daemon's start in the log yet");
                 tokio::time::sleep(PAUSE).await;
             }
-        }
-    }
-}
-
-/// Proposes `started` again whenever a member restarts or the leader changes, until all members are
-/// known to read the latest format. A rolling upgrade needs this: members that run the first
-/// release apply `started` but discard its format version.
-async fn repeat(raft: &RaftNode, started: Command) {
-    let mut state = raft.state();
-    let mut leadership = raft.leadership();
-    let mut known = None;
-    let mut complete = true;
-    loop {
-        let (starts, all) = {
-            let state = state.borrow_and_update();
-            let starts = state.members.iter().map(|(node, member)| (*node, member.incarnation));
-            (starts.collect::<BTreeMap<_, _>>(), state.common_format() == FORMAT)
-        };
-        let observed = Some((leadership.borrow_and_update().leader, starts));
-        if known != observed {
-            if !complete && let Err(error) = raft.propose(started.clone()).await {
-                tracing::debug!(%error, "cannot record this node's log format version yet");
-                tokio::time::sleep(PAUSE).await;
-                continue;
-            }
-            known = observed;
-        }
-        complete = all;
-        let gone = tokio::select! {
-            changed = state.changed() => changed.is_err(),
-            changed = leadership.changed() => changed.is_err(),
-        };
-        if gone {
-            return;
         }
     }
 }

@@ -17,6 +17,7 @@ pub(crate) mod events;
 pub(crate) mod incarnation;
 pub(crate) mod introduction;
 pub(crate) mod listen;
+pub(crate) mod old_members;
 pub(crate) mod outages;
 pub mod own_address;
 pub mod refused_file;

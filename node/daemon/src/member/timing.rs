@@ -21,7 +21,7 @@ struct Stored {
     /// Whether the timing has been changed since the cluster was founded.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     changed: bool,
-    /// The cluster renews with the voters, or was founded by a version that does.
+    /// The cluster renews with the voters, so it has no member of version 0.1.0.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     patient: bool,
 }
@@ -31,8 +31,8 @@ pub fn initial(timing: Timing) -> Value {
     json!(Stored { timing, changed: false, patient: true })
 }
 
-/// See [`RaftSettings::is_patient`](leasehold_raft::node::RaftSettings::is_patient).
-pub(crate) fn is_patient(directory: &Directory) -> bool {
+/// Whether the cluster is known to [renew with the voters](State::renews_with_voters).
+pub(super) fn renews_with_voters(directory: &Directory) -> bool {
     directory.settings().timing["patient"] == true
 }
 
@@ -63,10 +63,6 @@ pub(crate) fn read(directory: &Directory, expected: Option<Profile>) -> anyhow::
     if let Err(unsafe_settings) = timing.check() {
         let list: Vec<_> = unsafe_settings.iter().map(ToString::to_string).collect();
         bail!("the timing settings are unsafe: {}", list.join("; "));
-    }
-    // Until the log switches to renewals with the voters, a lease must outlast an election.
-    if !changed && !timing.outlasts_election() {
-        bail!("the ttl in node.json is too short for a first timing; use `leasehold timing --ttl`");
     }
     Ok(timing)
 }

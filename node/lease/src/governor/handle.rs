@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use leasehold_model::{BootNanos, Cause, GroupId, NodeId};
+use leasehold_model::{Cause, GroupId, NodeId};
 use leasehold_node_core::lease::leader::{Leases, Reply, ReportMessage, Reports};
 use leasehold_node_core::placement::Explanation;
 use leasehold_raft::state::JournalRecord;
 use tokio::sync::{Mutex, broadcast, mpsc, oneshot, watch};
 
-use super::{Event, Takeover};
+use super::Event;
 
 #[derive(Clone)]
 pub struct Handle {
@@ -16,7 +16,7 @@ pub struct Handle {
     pub(super) reports: watch::Receiver<Arc<Reports>>,
     pub(super) news: broadcast::Sender<JournalRecord>,
     pub(super) keep_leading: watch::Sender<()>,
-    /// Allows only one queued `explain` request. Each one scans every group, which delays renewals.
+    /// Allows only one queued `explain` request. Each one scans every group, which delays grants.
     pub(super) explaining: Arc<Mutex<()>>,
 }
 
@@ -53,17 +53,9 @@ impl Handle {
         self.request(|answer| Event::Explain(group, answer)).await?
     }
 
-    /// Declares that no leader before `term` was acknowledged after `latest`. A wrong value lets
-    /// two directors hold one lease. Only the simulation calls this, to inject that fault.
-    pub async fn takeover_bound(&self, term: u64, latest: BootNanos) {
-        self.send(Event::TakeoverBound(Some(Takeover { term, latest, earliest: latest }))).await;
-    }
-
-    /// Delivers a report, and returns the leases that it renews. `None` if this node can't confirm
-    /// that it leads.
-    pub(crate) async fn report(&self, from: NodeId, report: ReportMessage) -> Option<Leases> {
-        let reply = self.request(|answer| Event::Report(from, report, answer)).await?;
-        if let Reply::Confirmed(good) = reply { Some(good) } else { None }
+    /// Delivers a report. Returns false if this node does not lead.
+    pub(crate) async fn report(&self, from: NodeId, report: ReportMessage) -> bool {
+        self.request(|answer| Event::Report(from, report, answer)).await == Some(Reply::Received)
     }
 
     pub(crate) async fn release(&self, from: NodeId, leases: Leases, cause: Cause) -> Reply {

@@ -1,7 +1,6 @@
 //! The task that feeds events to the [`Leader`] and executes its commands.
 
 mod handle;
-mod via_leader;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,6 +14,7 @@ use leasehold_node_core::observability::events::EventRecorder;
 use leasehold_node_core::placement::Explanation;
 use leasehold_raft::clock::{boot_now, unix_ms};
 use leasehold_raft::leadership::Reason;
+use leasehold_raft::lease::IDLE_INTERVAL;
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::JournalRecord;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
@@ -23,7 +23,6 @@ use tokio::task::JoinSet;
 use crate::commit::commit;
 
 pub use handle::{Handle, KeepLeading};
-use via_leader::{Takeover, takeover_bound};
 
 /// The capacity of the request queue. Each member has at most a few reports in flight.
 const QUEUE: usize = 1024;
@@ -38,9 +37,7 @@ enum Event {
     Release(NodeId, Leases, Cause, oneshot::Sender<Reply>),
     Died(NodeId, Leases),
     Explain(GroupId, oneshot::Sender<Option<Explanation>>),
-    Confirmed(u64, bool),
     Settled(u64, Settled),
-    TakeoverBound(Option<Takeover>),
     /// The timer fired, the state changed, or a [`KeepLeading`] began or ended.
     Wake,
 }
@@ -78,7 +75,7 @@ struct Governor {
     /// Has a receiver for each [`KeepLeading`].
     keep_leading: watch::Sender<()>,
     /// The reply channel of each pending request.
-    waiting: BTreeMap<u64, (NodeId, oneshot::Sender<Reply>)>,
+    waiting: BTreeMap<u64, oneshot::Sender<Reply>>,
     last_request: u64,
     tasks: JoinSet<Event>,
 }
@@ -116,8 +113,7 @@ impl Governor {
                 self.leader.handle_unacknowledged(boot_now());
             }
             self.handle(event, boot_now());
-            // Send replies and start quorum rounds before placement, which is slow with many
-            // groups.
+            // Send replies before placement, which is slow with many groups.
             self.drain();
             self.leader.handle_timeout(boot_now());
             self.drain();
@@ -148,17 +144,17 @@ impl Governor {
             Event::Report(from, report, answer) => {
                 // Allow for four rare heartbeats, so that a leader notices its own isolation first,
                 // and a lossy path has time for several new connections.
-                let limit = self.raft.reply_limit() + self.raft.idle_interval() * 4;
+                let limit = self.raft.reply_limit() + IDLE_INTERVAL * 4;
                 let contact = Contact {
                     answers: self.raft.reaches(from, limit),
                     votes: self.raft.members().voters.contains_key(&from),
                 };
-                let request = self.register_request(from, answer);
+                let request = self.register_request(answer);
                 self.recorder.handle_report(from, &report.leases, now);
                 self.leader.handle_report(request, from, report, contact, now);
             }
             Event::Release(from, leases, cause, answer) => {
-                let request = self.register_request(from, answer);
+                let request = self.register_request(answer);
                 self.leader.handle_release(request, from, leases, cause);
             }
             Event::Died(node, leases) => {
@@ -168,13 +164,8 @@ impl Governor {
             Event::Explain(group, answer) => {
                 drop(answer.send(self.leader.explain(group, now, unix_ms())))
             }
-            Event::Confirmed(round, ok) => self.leader.handle_confirmed(round, ok, now),
             Event::Settled(proposal, settled) => self.leader.handle_settled(proposal, settled),
-            Event::TakeoverBound(Some(Takeover { term, latest, earliest })) => {
-                self.recorder.handle_takeover(term, earliest);
-                self.leader.handle_takeover_bound(term, latest);
-            }
-            Event::TakeoverBound(None) | Event::Wake => {}
+            Event::Wake => {}
         }
     }
 
@@ -186,21 +177,17 @@ impl Governor {
         }
     }
 
-    fn register_request(&mut self, from: NodeId, answer: oneshot::Sender<Reply>) -> u64 {
+    fn register_request(&mut self, answer: oneshot::Sender<Reply>) -> u64 {
         self.last_request += 1;
-        self.waiting.insert(self.last_request, (from, answer));
+        self.waiting.insert(self.last_request, answer);
         self.last_request
     }
 
     fn answer(&mut self, request: u64, mut reply: Reply) {
-        let Some((from, answer)) = self.waiting.remove(&request) else { return };
-        if let Reply::Confirmed(good) = &reply {
-            if self.leader.confirms_renewals() {
-                self.recorder.handle_confirmed(from, good, boot_now());
-            } else if !self.raft.is_acknowledged() {
-                // Another node may lead by now, so the report does not count as delivered.
-                reply = Reply::AskAgain;
-            }
+        let Some(answer) = self.waiting.remove(&request) else { return };
+        if reply == Reply::Received && !self.raft.is_acknowledged() {
+            // Another node may lead by now, so the report does not count as delivered.
+            reply = Reply::AskAgain;
         }
         // Ignore a closed channel: a member that timed out will retry.
         let _ = answer.send(reply);
@@ -216,18 +203,10 @@ impl Governor {
         let raft = self.raft.clone();
         let timing = self.raft.timing();
         match command {
-            LeaderCommand::Confirm { round } => {
-                self.tasks
-                    .spawn(async move { Event::Confirmed(round, raft.confirm().await.is_ok()) });
-            }
             LeaderCommand::Answer { request, reply } => self.answer(request, reply),
             LeaderCommand::Propose { proposal, term, command } => {
                 let settled = commit(raft, term, command, timing.ttl);
                 self.tasks.spawn(async move { Event::Settled(proposal, settled.await) });
-            }
-            LeaderCommand::AskVoters { .. } => {
-                let bound = takeover_bound(raft, timing);
-                self.tasks.spawn(async move { Event::TakeoverBound(bound.await) });
             }
             LeaderCommand::StepDown => change_leader(raft, Reason::Stalls),
             LeaderCommand::Publish(reports) => drop(self.published.send_replace(reports)),

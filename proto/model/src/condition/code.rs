@@ -79,6 +79,8 @@ macro_rules! codes {
 }
 
 codes! {
+    MemberTooOld, "member_too_old", Down, [],
+        "start that member with this version or, if it is lost for good, remove it";
     InstanceUnserved, "instance_unserved", Down, [],
         "run `leasehold explain` with the instance's name";
     ForkLost, "fork_lost", Down, [OfMember, NotVoting, Uninformed],

@@ -115,12 +115,6 @@ impl Holder {
         self.programmed = index.max(self.programmed);
     }
 
-    /// The highest index passed to [`handle_programmed`](Self::handle_programmed).
-    #[must_use]
-    pub fn programmed(&self) -> u64 {
-        self.programmed
-    }
-
     /// Opens or extends each lease until `deadline`, which is from
     /// [`Renewer::deadline`](super::Renewer::deadline). Leases that `is_current` rejects keep their
     /// old deadline: the log has revoked them, in a state that this node may not act on yet.

@@ -12,8 +12,8 @@
 //! * *Read the holder from the log.* A partitioned node reads a stale log.
 //! * *Make a logged grant valid for a ttl.* The ttl has no known start, as a node may read the
 //!   entry arbitrarily late. Each renewal would also cost an fsync on every member.
-//! * *Renew with the leader.* That is safe, and [older clusters](via_leader) do it. But a leader
-//!   needs an election and a working log, so the holder depends on both.
+//! * *Renew with the leader.* That is safe, but a leader needs an election and a working log, so
+//!   the holder depends on both.
 //!
 //! # The protocol
 //!
@@ -78,9 +78,10 @@
 //! * *A shorter ttl.* Voters keep waiting with the longer ttl. Once the change is cleared, a second
 //!   entry ends that. A longer ttl needs no such care: if H had applied the change and had not
 //!   applied i, then V, which has applied i, knows of the change.
-//! * *The switch from renewals with the leader.* No leader approves a renewal that was sent after
-//!   the switch was committed. A voter takes part only once it has applied the switch, so the
-//!   promises that it assumes for that moment cover every such approval.
+//! * *The switch from version 0.1.0,* whose leader approved renewals. No leader approves a renewal
+//!   that was sent after the switch was committed. A voter takes part only once it has applied the
+//!   switch, so the promises that it assumes for that moment cover every such approval. Before the
+//!   switch, a leader of this version revokes nothing.
 //!
 //! # Addresses that leave a group
 //!
@@ -120,7 +121,6 @@ mod quorum;
 mod renewer;
 mod spare_vote;
 mod timing;
-pub mod via_leader;
 mod voter;
 
 #[cfg(test)]

@@ -138,7 +138,7 @@ impl Timing {
         Ok(Self { ttl, renew_interval: base.renew_interval.min(ttl / 4), margin, ..base })
     }
 
-    /// Whether a lease outlasts an election. Renewals with the leader need that.
+    /// Whether a lease outlasts an election, so that the timing suits Raft too.
     #[must_use]
     pub fn outlasts_election(&self) -> bool {
         self.ttl >= self.leader_loss()
@@ -197,13 +197,6 @@ impl Timing {
     pub fn stretched(&self, span: Duration) -> Duration {
         let drift = MILLION + u128::from(self.max_clock_drift_ppm);
         from_nanos((span.as_nanos().saturating_mul(drift)).div_ceil(MILLION))
-    }
-
-    /// The shortest that `span`, measured on one clock, may last on another; rounded down.
-    #[must_use]
-    pub fn shrunk(&self, span: Duration) -> Duration {
-        let drift = MILLION + u128::from(self.max_clock_drift_ppm);
-        from_nanos(span.as_nanos().saturating_mul(MILLION) / drift)
     }
 
     /// Validates the settings.

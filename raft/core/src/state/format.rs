@@ -104,7 +104,7 @@ pub const VOTER_RENEWALS: u8 = 6;
 const TIMING: u8 = 5;
 
 /// The first format in which members add to the journal.
-pub const EVENTS: u8 = 4;
+const EVENTS: u8 = 4;
 
 /// The first format with shared instances.
 pub(super) const SHARED: u8 = 4;
@@ -239,11 +239,15 @@ impl State {
         self.started_members().map(|member| member.format).min().unwrap_or(FIRST)
     }
 
+    /// The members whose last start was with a version that does not read `format`.
+    pub fn members_before(&self, format: u8) -> impl Iterator<Item = &Member> {
+        self.started_members().filter(move |member| member.format < format)
+    }
+
     /// The reason to refuse `command`, if a member runs a version that cannot read it.
     #[must_use]
     pub fn unsupported_reason(&self, command: &Command) -> Option<String> {
-        let format = command.format();
-        let old = self.started_members().find(|member| member.format < format)?;
+        let old = self.members_before(command.format()).next()?;
         Some(format!(
             "{} runs an earlier version, which does not support this change; upgrade it first",
             old.name

@@ -2,13 +2,11 @@
 //! [lease protocol](crate::lease) explains how they are waited out.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use leasehold_model::{Epoch, GroupId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::{Command, Outcome, State};
-use crate::lease::IDLE_INTERVAL;
 
 /// The log index of the latest revocation of each kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -38,7 +36,7 @@ impl Revocations {
 }
 
 impl State {
-    /// Whether the voters confirm renewals. Otherwise the leader does.
+    /// False only in an empty log, and in a cluster that version 0.1.0 has stored. No lease opens then.
     #[must_use]
     pub fn renews_with_voters(&self) -> bool {
         self.revocations.is_some()
@@ -56,13 +54,6 @@ impl State {
         let next =
             if self.renews_with_voters() { Command::AutoQuorum } else { Command::RenewWithVoters };
         self.lacks_default_quorum().then_some(next)
-    }
-
-    /// How much longer heartbeats and reports may pause because the cluster is idle. Zero while
-    /// renewals depend on them.
-    #[must_use]
-    pub fn idle_interval(&self) -> Duration {
-        if self.renews_with_voters() { IDLE_INTERVAL } else { Duration::ZERO }
     }
 
     /// Applies Raft's membership entry at `index`.

@@ -46,12 +46,6 @@ impl Lease for Service {
     ) -> Result<Response<ProposeResponse>, Status> {
         Err(Status::unimplemented(""))
     }
-    async fn last_acknowledged(
-        &self,
-        _: Request<LastAcknowledgedRequest>,
-    ) -> Result<Response<LastAcknowledgedResponse>, Status> {
-        Err(Status::unimplemented(""))
-    }
     async fn deliver_statement(
         &self,
         _: Request<SignedStatement>,
@@ -62,12 +56,6 @@ impl Lease for Service {
         &self,
         _: Request<ServingRequest>,
     ) -> Result<Response<ServingResponse>, Status> {
-        Err(Status::unimplemented(""))
-    }
-    async fn probe_disk(
-        &self,
-        _: Request<ProbeDiskRequest>,
-    ) -> Result<Response<ProbeDiskResponse>, Status> {
         Err(Status::unimplemented(""))
     }
     async fn daemon_died(

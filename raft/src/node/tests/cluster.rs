@@ -8,10 +8,9 @@ use std::time::Duration;
 use leasehold_model::NodeId;
 use leasehold_proto::peer::lease_server::{Lease, LeaseServer};
 use leasehold_proto::peer::{
-    DaemonDiedRequest, DaemonDiedResponse, DeliverStatementResponse, LastAcknowledgedRequest,
-    LastAcknowledgedResponse, ProbeDiskRequest, ProbeDiskResponse, ProposeRequest, ProposeResponse,
-    RenewRequest, RenewResponse, ServingRequest, ServingResponse, SignedStatement, VoterRenewal,
-    VoterReply,
+    DaemonDiedRequest, DaemonDiedResponse, DeliverStatementResponse, ProposeRequest,
+    ProposeResponse, RenewRequest, RenewResponse, ServingRequest, ServingResponse, SignedStatement,
+    VoterRenewal, VoterReply,
 };
 use leasehold_raft_core::lease::{Profile, Timing};
 use leasehold_raft_core::state::{Command, Outcome};
@@ -109,7 +108,6 @@ impl Cluster {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let settings = RaftSettings {
-            is_patient: true,
             node: NodeId(id),
             name: format!("ds{id}"),
             address: address.clone(),
@@ -218,13 +216,6 @@ impl Lease for TestLeaseService {
         Ok(Response::new(ProposeResponse { outcome, log_index: proposed.index }))
     }
 
-    async fn last_acknowledged(
-        &self,
-        request: Request<LastAcknowledgedRequest>,
-    ) -> Result<Response<LastAcknowledgedResponse>, Status> {
-        super::via_leader::last_acknowledged(&self.0, request.get_ref())
-    }
-
     async fn deliver_statement(
         &self,
         _: Request<SignedStatement>,
@@ -236,13 +227,6 @@ impl Lease for TestLeaseService {
         &self,
         _: Request<ServingRequest>,
     ) -> Result<Response<ServingResponse>, Status> {
-        Err(Status::unimplemented("not here"))
-    }
-
-    async fn probe_disk(
-        &self,
-        _: Request<ProbeDiskRequest>,
-    ) -> Result<Response<ProbeDiskResponse>, Status> {
         Err(Status::unimplemented("not here"))
     }
 

@@ -27,7 +27,7 @@ impl crate::node::RaftNode {
 /// Commits an entry and kills the leader. Returns the time until which the voters refuse any
 /// election that a timeout starts.
 async fn kill_leader(cluster: &mut Cluster) -> Instant {
-    let refused_until = Instant::now() + cluster.raft(1).settings().store_limit();
+    let refused_until = Instant::now() + crate::node::settings::STORE_LIMIT;
     cluster.applied(within(cluster.raft(1).propose(token(0))).await.unwrap().index).await;
     cluster.kill(1);
     refused_until

@@ -9,4 +9,3 @@ mod spare_vote;
 mod speed;
 mod store;
 mod timing;
-mod via_leader;

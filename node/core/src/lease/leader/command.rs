@@ -14,6 +14,7 @@ use crate::placement::Lag;
 pub struct ReportMessage {
     /// The member's clock, which orders its reports. 0 from a version that does not send it.
     pub sent: BootNanos,
+    /// The open leases.
     pub leases: Leases,
     /// The log index that the member's fence and addresses reflect.
     pub programmed: u64,
@@ -41,8 +42,8 @@ pub struct Settled {
 /// The reply to a report or a release.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// The leases of the renewal that are still valid.
-    Confirmed(Leases),
+    /// The leader has the report.
+    Received,
     /// The release is in the log, at this index.
     Committed(u64),
     /// The released leases had already ended.
@@ -56,11 +57,6 @@ pub enum Reply {
 /// An action that the event loop must perform for the leader.
 #[derive(Clone, Debug)]
 pub enum LeaderCommand {
-    /// Ask a quorum to confirm that this node still leads. Only messages sent after this command
-    /// count.
-    Confirm {
-        round: u64,
-    },
     Answer {
         request: u64,
         reply: Reply,
@@ -70,10 +66,6 @@ pub enum LeaderCommand {
         proposal: u64,
         term: u64,
         command: Command,
-    },
-    /// Ask the voters when they last acknowledged an earlier leader.
-    AskVoters {
-        term: u64,
     },
     /// Tell the leadership policy that this node keeps stalling.
     StepDown,

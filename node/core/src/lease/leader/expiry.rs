@@ -1,11 +1,11 @@
 //! Decides when the leader may revoke a lease.
 //!
-//! The voters wait out a revocation themselves, so these rules only avoid needless moves. In a
-//! cluster that still renews with the leader, the grantor decides instead.
+//! The voters wait out a revocation themselves, so these rules only avoid needless moves.
 
 use std::collections::BTreeMap;
 
 use leasehold_model::{BootNanos, Epoch, GroupId, NodeId};
+use leasehold_raft_core::lease::IDLE_INTERVAL;
 
 use super::{GRACE_TTLS, Leader};
 use crate::lease::holdings::Holdings;
@@ -45,9 +45,6 @@ impl Failures {
 impl Leader {
     /// From when the lease of `holder` may be revoked. `None` if there is no such time yet.
     pub(super) fn over_at(&self, lease: (GroupId, Epoch), holder: NodeId) -> Option<BootNanos> {
-        if let Some(grantor) = self.protocol.grantor() {
-            return grantor.over_at(lease.0, lease.1);
-        }
         if !self.state.members.contains_key(&holder) {
             return Some(BootNanos::default());
         }
@@ -78,14 +75,13 @@ impl Leader {
         let was_cut_off = (!self.failures.liveness.uses_spare_vote)
             .then(|| self.unacknowledged_at.after(self.timing.ttl));
         let until = first.max(was_cut_off).unwrap_or_default();
-        (now < until && !self.confirms_renewals()).then_some(until)
+        (now < until).then_some(until)
     }
 
     /// Whether `node` kept its leases through a cut, and has only just begun to report again. Raft's
     /// own connections may take a moment longer.
     pub(super) fn is_returning_holder(&self, node: NodeId, now: BootNanos) -> bool {
-        !self.confirms_renewals()
-            && self.reports.get(node).is_none_or(|report| now.since(report.since) < self.timing.ttl)
+        self.reports.get(node).is_none_or(|report| now.since(report.since) < self.timing.ttl)
             && self.holdings.count(node) > 0
     }
 
@@ -95,11 +91,10 @@ impl Leader {
     /// leader that is cut off notices its own isolation first.
     pub(super) fn expire_reports(&mut self, now: BootNanos) -> bool {
         let ttl = self.timing.ttl;
-        let idle = self.state.idle_interval();
         let Liveness { failed, silent, .. } = &self.failures.liveness;
         self.reports.expire(|node, received_at| match failed.get(&node) {
             Some(renewed) if silent.contains(&node) => now.since(received_at.max(*renewed)) > ttl,
-            Some(_) | None => now.since(received_at) > ttl + idle * 2,
+            Some(_) | None => now.since(received_at) > ttl + IDLE_INTERVAL * 2,
         })
     }
 

@@ -8,7 +8,7 @@ use leasehold_raft_core::state::Command;
 /// The target of a proposed change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
-    /// Ends the group's current epoch. The group's renewals are not confirmed in the meantime.
+    /// Ends the group's current epoch.
     EndEpoch(GroupId),
     /// Asks the group's holder to hand over.
     Handover(GroupId),
@@ -41,7 +41,7 @@ impl Change {
 /// One log entry that was proposed.
 #[derive(Clone, Debug)]
 pub(super) struct Proposal {
-    pub(super) subjects: Vec<Subject>,
+    subjects: Vec<Subject>,
     releases: Vec<(GroupId, Epoch)>,
     /// The release request to reply to when the outcome of this entry is known.
     pub(super) request: Option<u64>,

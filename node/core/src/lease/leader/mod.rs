@@ -5,7 +5,7 @@
 //! each wake-up, the event loop must call these methods in order:
 //!
 //! 1. [`handle_applied`](Leader::handle_applied) with the newest state, so that the result of a
-//!    round or a proposal is never checked against an older state;
+//!    proposal is never checked against an older state;
 //! 2. the `handle_*` method of the event, if there was one;
 //! 3. [`handle_timeout`](Leader::handle_timeout), which runs the timers and placement;
 //! 4. [`poll_command`](Leader::poll_command) until it is empty, executing each [`LeaderCommand`];
@@ -28,15 +28,14 @@ mod silent_holders;
 mod standings;
 #[cfg(test)]
 mod tests;
-mod via_leader;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{BootNanos, Cause, Epoch, GroupId, NodeId};
-use leasehold_raft_core::lease::Timing;
-use leasehold_raft_core::state::State;
+use leasehold_raft_core::lease::{IDLE_INTERVAL, Timing};
+use leasehold_raft_core::state::{Command, State, VOTER_RENEWALS};
 
 use crate::lease::group_index::GroupIndex;
 use crate::lease::holdings::Holdings;
@@ -45,11 +44,10 @@ use crate::placement::timers::GRACE_TTLS;
 use crate::placement::{Explanation, Lag, Placer};
 use client_records::RecordAges;
 use expiry::Failures;
-use in_flight::InFlight;
+use in_flight::{InFlight, Subject};
 use overdue::OverdueHolders;
 use progress::Progress;
 use schedule::PlacementSchedule;
-use via_leader::Protocol;
 
 pub use command::{Contact, LeaderCommand, Notice, Reply, ReportMessage, Settled};
 pub use placement_input::PlacementInput;
@@ -74,7 +72,6 @@ pub struct Leader {
     /// The term that this node leads in.
     term: Option<u64>,
     elected: BootNanos,
-    protocol: Protocol,
     holdings: Holdings,
     index: GroupIndex,
     failures: Failures,
@@ -108,7 +105,6 @@ impl Leader {
             state: Arc::default(),
             term: None,
             elected: now,
-            protocol: Protocol::first(timing),
             holdings: Holdings::default(),
             index: GroupIndex::default(),
             failures: Failures::default(),
@@ -139,7 +135,6 @@ impl Leader {
             self.state = state;
             self.update_timing();
             self.time_pause(now);
-            self.follow_protocol(now);
             if is_move {
                 self.schedule.trigger_soon(now);
             } else {
@@ -180,7 +175,6 @@ impl Leader {
             self.answer(Some(request), Reply::AskAgain);
         }
         self.publish();
-        self.begin_term(now);
     }
 
     /// Handles a member's report. `request` identifies the call in the reply.
@@ -192,7 +186,7 @@ impl Leader {
         mut contact: Contact,
         now: BootNanos,
     ) {
-        let ReportMessage { sent, leases, programmed, content } = report;
+        let ReportMessage { sent, programmed, content, .. } = report;
         if self.term.is_none() || self.reports.get(from).is_some_and(|known| sent < known.sent) {
             return self.answer(Some(request), Reply::AskAgain);
         }
@@ -206,7 +200,7 @@ impl Leader {
             // The member may have dropped an address that another director waits for.
             self.schedule.trigger();
         }
-        self.answer_report(request, from, leases, now);
+        self.answer(Some(request), Reply::Received);
     }
 
     /// Handles a release: the holder `from` has stopped serving these leases.
@@ -224,7 +218,6 @@ impl Leader {
     /// Runs the timers that are due, and runs placement if an event has changed its inputs.
     pub fn handle_timeout(&mut self, now: BootNanos) {
         self.detect_stall(now);
-        self.protocol.inform(|grantor| grantor.handle_timeout(now));
         self.run_progress_timers(now);
         self.step_began = now;
         if self.term.is_none() {
@@ -233,9 +226,12 @@ impl Leader {
         if self.expire_reports(now) {
             self.publish();
         }
+        if !self.state.renews_with_voters() {
+            self.schedule.handle_started(None, now);
+            return self.switch_to_voters();
+        }
         self.update_lags(now);
-        self.shorten_timing(now);
-        self.switch_to_voters();
+        self.shorten_timing();
         self.count_pause_down(now);
         if self.schedule.is_due(now) && self.state.applied < self.inherited {
             // Skip this round. Applying the next entry schedules placement again.
@@ -249,17 +245,16 @@ impl Leader {
     }
 
     pub fn poll_command(&mut self) -> Option<LeaderCommand> {
-        self.protocol.poll_command().or_else(|| self.commands.pop_front())
+        self.commands.pop_front()
     }
 
     /// Computes the next wake-up. Call this after executing all commands, before sleeping.
     pub fn handle_idle(&mut self, now: BootNanos) {
         self.schedule.handle_finished(now);
         let placement = self.term.map(|_| self.schedule.due());
-        let grantor = self.protocol.grantor().and_then(|grantor| Some(grantor.poll_timeout()?.0));
         // Use the start of this step, not `now`, so that a very slow step also counts as a stall.
         let tick = self.step_began.after(self.tick_interval());
-        self.wake = placement.into_iter().chain(grantor).fold(tick, Ord::min).max(self.step_began);
+        self.wake = placement.map_or(tick, |due| due.min(tick)).max(self.step_began);
     }
 
     /// When the event loop must wake up if no event arrives before.
@@ -279,12 +274,20 @@ impl Leader {
         self.placer.explain(&input.directors(), &input.slots(), self.node, now, group)
     }
 
+    /// Takes over a cluster that version 0.1.0 has stored, once every member has started with a later
+    /// version or was removed. Until then no voter waits out a revocation, so nothing else is decided.
+    fn switch_to_voters(&mut self) {
+        if self.state.applied >= self.inherited && self.state.common_format() >= VOTER_RENEWALS {
+            self.propose_once(Subject::RenewWithVoters, Command::RenewWithVoters);
+        }
+    }
+
     /// How often lags and the age of reports are checked.
     fn tick_interval(&self) -> Duration {
         let is_idle = self.failures.liveness.failed.is_empty()
             && !self.progress.has_recent_entries()
             && self.reports.all_keep_up();
-        let idle = if is_idle { self.state.idle_interval() } else { Duration::ZERO };
+        let idle = if is_idle { IDLE_INTERVAL } else { Duration::ZERO };
         self.timing.renew_interval.max(idle)
     }
 
@@ -348,7 +351,6 @@ impl Leader {
         self.stalls = if now.since(self.last_stall) > spell { 1 } else { self.stalls + 1 };
         self.last_stall = now;
         self.commands.push_back(LeaderCommand::Log(Notice::Stalled { late }));
-        self.protocol.inform(|grantor| grantor.handle_stall(now));
         self.reports.handle_stall(now);
         self.progress.handle_stall(now);
         // Each stall postpones expiry: a leader that keeps stalling would never expire a lease.

@@ -21,11 +21,6 @@ impl Leader {
     /// Handles the result of [`LeaderCommand::Propose`].
     pub fn handle_settled(&mut self, proposal: u64, settled: Settled) {
         let Some(proposal) = self.in_flight.settle(proposal, settled.definite) else { return };
-        for subject in proposal.subjects.into_iter().filter(|_| settled.definite) {
-            if let Subject::EndEpoch(group) = subject {
-                self.protocol.inform(|grantor| grantor.unblock(group));
-            }
-        }
         self.answer(proposal.request, settled.reply);
         if settled.definite {
             self.schedule.trigger_soon(self.step_began);
@@ -175,8 +170,10 @@ impl Leader {
         if state.retiring.is_empty() || self.in_flight.is_pending(Subject::Retire) {
             return;
         }
-        let done = self.retired(now);
-        // End the epoch before freeing the address. An expired lease can be confirmed again while
+        let programmed = self.reports.programmed();
+        let is_dropped = |item: &&Retiring| programmed.get(&item.holder) >= Some(&item.index);
+        let done: BTreeSet<_> = state.retiring.iter().filter(is_dropped).cloned().collect();
+        // End the epoch before freeing the address. An expired lease can be renewed again while
         // its epoch is current, and the holder may not know that it has lost the address.
         let mut over = BTreeSet::new();
         for item in state.retiring.iter().filter(|item| !done.contains(item)) {
@@ -199,17 +196,11 @@ impl Leader {
         self.over_at((item.group, item.epoch), item.holder)
     }
 
-    /// Proposes these changes. They are batched if all members can read batches. `request` gets its
-    /// reply when the outcome of the last entry is known.
+    /// Proposes these changes in batches. `request` gets its reply when the outcome of the last entry
+    /// is known.
     pub(super) fn propose(&mut self, changes: &[Change], request: Option<u64>) {
         let Some(term) = self.term else { return };
-        for change in changes {
-            if let Subject::EndEpoch(group) = change.subject {
-                self.protocol.inform(|grantor| grantor.block(group));
-            }
-        }
-        let together = if self.state.common_format() > 1 { CHANGES_MAX } else { 1 };
-        let mut entries = changes.chunks(together).peekable();
+        let mut entries = changes.chunks(CHANGES_MAX).peekable();
         while let Some(entry) = entries.next() {
             let proposal =
                 self.in_flight.begin(entry, request.filter(|_| entries.peek().is_none()));

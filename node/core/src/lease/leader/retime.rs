@@ -1,6 +1,5 @@
 //! Follows the cluster's timing, and completes a change to a shorter ttl.
 
-use leasehold_model::BootNanos;
 use leasehold_raft_core::state::{Command, TimingChange};
 
 use super::Leader;
@@ -13,11 +12,11 @@ impl Leader {
     }
 
     /// Proposes [`Command::Shortened`] once all renewals under the old, longer ttl have expired.
-    pub(super) fn shorten_timing(&mut self, now: BootNanos) {
-        let Some(TimingChange { index, longer: Some(longer), .. }) = self.state.retimed else {
+    pub(super) fn shorten_timing(&mut self) {
+        let Some(TimingChange { index, longer: Some(_), .. }) = self.state.retimed else {
             return;
         };
-        if self.has_outlasted(longer, index, now) {
+        if self.state.rules_are_settled(self.failures.liveness.cleared) {
             self.propose_once(Subject::ShortenTtl, Command::Shortened { index });
         }
     }

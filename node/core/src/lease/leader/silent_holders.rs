@@ -21,10 +21,6 @@ impl Leader {
         slots: &mut [PlacementSlot<'_>],
         now: BootNanos,
     ) -> Option<BootNanos> {
-        // Nobody waits out a lease that the leader has confirmed.
-        if self.confirms_renewals() {
-            return None;
-        }
         let mut recheck = None;
         for holder in directors.iter().filter(|director| director.report.is_none()) {
             let successors = self.successors_of(holder, directors, slots);

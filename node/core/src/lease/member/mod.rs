@@ -17,7 +17,6 @@ mod release;
 mod reports;
 #[cfg(test)]
 mod tests;
-mod via_leader;
 mod voters;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -37,7 +36,6 @@ use handover::Handovers;
 use left_groups::LeftGroups;
 use pending_releases::PendingReleases;
 use planner::Planner;
-use via_leader::Protocol;
 
 pub use desired::{
     Desired, GroupPlan, awaits_takeover, bindings, instances_of, is_left_to_others, places,
@@ -101,7 +99,7 @@ pub enum MemberCommand {
         voters: BTreeSet<NodeId>,
     },
     /// Send the leader this node's report, and pass `sent` back with the reply. `leases` are the
-    /// open leases or, in a cluster that renews with the leader, the leases to confirm.
+    /// open leases.
     Report {
         sent: BootNanos,
         leases: Leases,
@@ -139,7 +137,8 @@ pub enum KernelCommand {
 pub struct Member {
     settings: Settings,
     holder: Holder,
-    protocol: Protocol,
+    /// `None` until this daemon's start is applied. It has no leases until then.
+    renewals: Option<Renewals>,
     /// A daemon that starts alone wins the spare vote before it can renew.
     won_spare: Option<NodeId>,
     /// The deadline and the log index with which the leases were last extended.
@@ -184,7 +183,7 @@ impl Member {
     pub fn new(settings: Settings, adopted: Fenced) -> Self {
         Self {
             holder: Holder::new(settings.timing.for_control()),
-            protocol: Protocol::first(settings.timing.for_control()),
+            renewals: None,
             won_spare: None,
             extended: None,
             contested: Contested::default(),
@@ -213,13 +212,18 @@ impl Member {
 
     /// Handles a newly applied state, in which leases and addresses may have changed.
     pub fn handle_applied(&mut self, state: Arc<State>, now: BootNanos) {
-        self.protocol.handle_applied(&state, &self.settings, now);
-        // With the voters, `advance` acts on the state once its revocations are cleared.
-        let is_unchecked = self.protocol.renewals().is_none();
-        if is_unchecked {
+        let Settings { node, incarnation, timing, .. } = self.settings;
+        match &mut self.renewals {
+            Some(renewals) => renewals.handle_applied(state.clone(), now),
+            None => self.renewals = Renewals::start((node, incarnation), &state, timing, now),
+        }
+        // A state from before the start gives no lease, and only fills the fence. `advance` acts on
+        // a later state, once its revocations are cleared.
+        let precedes_start = self.renewals.is_none() && !state.has_start(node, incarnation);
+        if precedes_start {
             self.act_on(state, now);
         }
-        self.advance(is_unchecked, now);
+        self.advance(precedes_start, now);
     }
 
     /// Takes the leases and addresses of `state`.
@@ -231,9 +235,7 @@ impl Member {
         self.causes.retain(|(group, epoch), _| state.is_held(*group, *epoch, self.settings.node));
         self.state = state;
         let changes_addresses = self.update_contested() || changes_addresses;
-        let timing = self.state.timing(self.settings.timing).for_control();
-        self.holder.handle_timing(timing);
-        self.protocol.handle_timing(timing);
+        self.holder.handle_timing(self.state.timing(self.settings.timing).for_control());
         if changes_addresses || self.is_started() != was_started {
             self.fence_addresses();
         }
@@ -249,7 +251,7 @@ impl Member {
         self.holder.handle_surrender(given_up.map(|(group, _)| *group), now);
         if self.is_started() && !was_started {
             // This node can take leases from now on: report at once, so that the leader knows.
-            self.request_report();
+            self.delivery.request();
         }
     }
 
@@ -276,7 +278,7 @@ impl Member {
     fn surrender(&mut self, groups: &[(GroupId, Cause)], now: BootNanos) {
         for (group, cause) in groups {
             // The order may be about a grant that this member does not act on yet.
-            let newest = self.protocol.renewals().map(Renewals::state);
+            let newest = self.renewals.as_ref().map(Renewals::state);
             let leases =
                 newest.into_iter().chain([&self.state]).filter_map(|state| state.leases.get(group));
             self.causes.extend(leases.map(|lease| ((*group, lease.epoch), *cause)));
@@ -295,7 +297,9 @@ impl Member {
 
     /// Handles a suspend of the machine: closes every lease until it is renewed.
     pub fn handle_clock_jump(&mut self, now: BootNanos) {
-        self.protocol.handle_clock_jump(now);
+        if let Some(renewals) = &mut self.renewals {
+            renewals.handle_clock_jump(now);
+        }
         self.holder.handle_clock_jump();
         self.advance(false, now);
     }
@@ -312,7 +316,7 @@ impl Member {
     /// When to call [`handle_timeout`](Self::handle_timeout).
     #[must_use]
     pub fn poll_timeout(&self, now: BootNanos) -> BootNanos {
-        let renewals = self.protocol.renewals().map(|renewals| renewals.poll_timeout(now));
+        let renewals = self.renewals.as_ref().map(|renewals| renewals.poll_timeout(now));
         [self.holder.poll_timeout(), renewals, self.postponed, self.handovers.poll_timeout()]
             .into_iter()
             .flatten()

@@ -40,11 +40,8 @@ impl Member {
         for lease in closed {
             by_cause.entry(self.cause_of_release(lease)).or_default().push(lease);
         }
-        let together = if self.state.common_format() > 1 { usize::MAX } else { 1 };
-        for (cause, leases) in by_cause {
-            let release = |leases: &[_]| MemberCommand::Release { leases: leases.to_vec(), cause };
-            self.commands.extend(leases.chunks(together).map(release));
-        }
+        let release = |(cause, leases)| MemberCommand::Release { leases, cause };
+        self.commands.extend(by_cause.into_iter().map(release));
     }
 
     /// The cause to send with a release. This node's own reason comes first. Without one, the cause

@@ -3,14 +3,11 @@
 use leasehold_model::{BootNanos, MemberReport};
 
 use super::{Member, MemberCommand};
-use crate::lease::leader::Leases;
 
 impl Member {
-    /// Handles the leader's reply to the report sent at `sent`. `good` has the leases that the
-    /// leader confirmed, or is `None` if the call failed.
-    pub fn handle_answer(&mut self, sent: BootNanos, good: Option<Leases>, now: BootNanos) {
-        self.delivery.handle_reply(sent, good.is_some(), now);
-        self.protocol.handle_answer(&mut self.holder, sent, good, now);
+    /// Records whether a leader has received the report that was sent at `sent`.
+    pub fn handle_answer(&mut self, sent: BootNanos, is_delivered: bool, now: BootNanos) {
+        self.delivery.handle_reply(sent, is_delivered, now);
         self.advance(false, now);
     }
 
@@ -29,26 +26,20 @@ impl Member {
 
     /// Reports at once. Call this when the leader has changed.
     pub fn report_now(&mut self, now: BootNanos) {
-        self.request_report();
+        self.delivery.request();
         self.advance(false, now);
     }
 
-    pub(super) fn request_report(&mut self) {
-        self.delivery.request();
-        self.protocol.request_report();
-    }
-
     pub(super) fn next_report(&self) -> BootNanos {
-        let next = || self.delivery.next_report(self.timing(), self.reflected);
-        self.protocol.next_report(&self.holder, next)
+        self.delivery.next_report(self.timing(), self.reflected)
     }
 
     /// Queues a report, if one is due.
     pub(super) fn report(&mut self, now: BootNanos) {
-        let open = || self.open.iter().map(|(group, lease)| (*group, lease.epoch)).collect();
-        let is_due = now >= self.next_report();
-        let leases = self.protocol.poll_report(&self.holder, now, || is_due.then(open));
-        let Some(leases) = leases else { return };
+        if now < self.next_report() {
+            return;
+        }
+        let leases = self.open.iter().map(|(group, lease)| (*group, lease.epoch)).collect();
         let programmed = if self.is_started() { self.reflected } else { 0 };
         self.delivery.handle_sent(now, programmed);
         self.commands.push_back(MemberCommand::Report { sent: now, leases, programmed });

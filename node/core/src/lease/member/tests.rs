@@ -132,7 +132,7 @@ impl Bench {
                     continue;
                 }
                 MemberCommand::Report { sent, programmed, .. } => {
-                    self.member.handle_answer(sent, Some(Leases::new()), self.now);
+                    self.member.handle_answer(sent, true, self.now);
                     format!("report@{programmed}")
                 }
                 MemberCommand::Release { .. } => "release".to_owned(),

@@ -19,13 +19,13 @@ impl Member {
         renewal: &Renewal,
         now: BootNanos,
     ) -> Option<Promise> {
-        self.protocol.renewals_mut()?.handle_renewal(from, renewal, now)
+        self.renewals.as_mut()?.handle_renewal(from, renewal, now)
     }
 
     /// Handles a voter's promise. After a batch of messages, call
     /// [`handle_timeout`](Self::handle_timeout).
     pub fn handle_promise(&mut self, from: NodeId, promise: &Promise, now: BootNanos) {
-        if let Some(renewals) = self.protocol.renewals_mut() {
+        if let Some(renewals) = &mut self.renewals {
             renewals.handle_promise(from, promise, now);
         }
     }
@@ -61,14 +61,14 @@ impl Member {
 
     #[must_use]
     pub fn liveness(&self, now: BootNanos) -> Liveness {
-        self.protocol.renewals().map(|renewals| renewals.liveness(now)).unwrap_or_default()
+        self.renewals.as_ref().map(|renewals| renewals.liveness(now)).unwrap_or_default()
     }
 
     /// Queues a renewal, if one is due. A member that has news and [reaches no leader](super::delivery)
     /// must count as failed, or a lease that it has given up or can't serve would never end.
     pub(super) fn renew(&mut self, now: BootNanos) {
-        let is_cut_off = self.protocol.renewals().is_some()
-            && self.delivery.is_cut_off(self.timing().heartbeat, now);
+        let is_cut_off =
+            self.renewals.is_some() && self.delivery.is_cut_off(self.timing().heartbeat, now);
         if is_cut_off && std::mem::take(&mut self.needs_link_check) {
             self.surrender(&self.groups_without_link(), now);
         }
@@ -78,7 +78,7 @@ impl Member {
         let has_given_up_all = surrendered().min() == Some(true);
         // With no lease left to keep, further promises would only delay the next holder.
         let is_silent = cannot_release && has_given_up_all;
-        let Some(renewals) = self.protocol.renewals_mut() else { return };
+        let Some(renewals) = &mut self.renewals else { return };
         if let Some(spare) = self.won_spare {
             renewals.handle_win(spare);
         }
@@ -104,7 +104,7 @@ impl Member {
 
     /// Moves on to the newest state, if its revocations are cleared. Returns whether it did.
     pub(super) fn act_on_cleared_state(&mut self, now: BootNanos) -> bool {
-        let cleared = self.protocol.renewals().filter(|renewals| renewals.may_act());
+        let cleared = self.renewals.as_ref().filter(|renewals| renewals.may_act());
         let newer = cleared.filter(|renewals| renewals.state().applied > self.state.applied);
         let Some(state) = newer.map(|renewals| renewals.state().clone()) else { return false };
         self.act_on(state, now);
@@ -114,7 +114,7 @@ impl Member {
     /// Gives the leases the voters' deadline. Returns false if nothing has changed since the last
     /// call.
     pub(super) fn extend_leases(&mut self, now: BootNanos) -> bool {
-        let Some(renewals) = self.protocol.renewals() else { return false };
+        let Some(renewals) = &self.renewals else { return false };
         let deadline = renewals.deadline();
         let newest = renewals.state();
         if self.extended.replace((deadline, self.reflected)) == Some((deadline, self.reflected)) {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold_model::{Code, Condition, ForeignMaster, MemberReport, Severity};
+use leasehold_raft_core::state::{Member, State, VOTER_RENEWALS};
 
 use super::own_report::list_own_report;
 use super::{ClusterHealth, Collector, ListedCondition, flapping};
@@ -64,6 +65,9 @@ impl MemberView<'_> {
         if let Some(condition) = isolation {
             let since = presence.no_quorum.as_ref().map(|lost| lost.since_unix_ms);
             found.add_since(Some(self.name), [], condition, since);
+        }
+        if presence.state.has_start(presence.node, self.incarnation) {
+            add_old_members(&mut found, &presence.state);
         }
         if let Some(silence) = presence.state.silence_at(unix_ms) {
             let until = utc(silence.until_unix_ms);
@@ -142,7 +146,6 @@ impl MemberView<'_> {
         }
         // `no_quorum` follows only after an election would have ended.
         let has_lapsed = !presence.liveness.has_quorum
-            && presence.state.renews_with_voters()
             && presence.state.has_start(presence.node, self.incarnation)
             && !presence.state.held_by(presence.node).is_empty();
         if has_lapsed && !has_findings {
@@ -153,6 +156,18 @@ impl MemberView<'_> {
         let why = "the other members' conditions are unknown: the leader is being elected, is slow \
                    or runs an older version";
         (!has_findings).then(|| Condition::new(Code::LeaderSilent, why))
+    }
+}
+
+/// Adds the members that keep a cluster which version 0.1.0 has stored from serving.
+fn add_old_members<'a>(found: &mut Collector<'a>, state: &'a State) {
+    for Member { name, .. } in state.members_before(VOTER_RENEWALS) {
+        let why = "it last ran version 0.1.0, and until that changes this version serves no VIP";
+        let remedy = format!(
+            "start it with this version or, if it is lost for good, run `leasehold member remove \
+             {name}`"
+        );
+        found.add(Some(name), [], Condition::new(Code::MemberTooOld, why).with_remedy(remedy));
     }
 }
 

@@ -11,7 +11,7 @@ use std::time::Duration;
 use leasehold_model::{BootNanos, Cause, Epoch, GroupId, NodeId};
 use leasehold_raft_core::lease::Timing;
 use leasehold_raft_core::state::{
-    EVENTS, Event, EventKind, JournalRecord, Move, MoveDetails, OUTAGES, State,
+    Event, EventKind, JournalRecord, Move, MoveDetails, OUTAGES, State,
 };
 
 use super::{ms, time_of_day};
@@ -40,14 +40,12 @@ pub struct EventRecorder {
 struct Term {
     number: u64,
     elected: BootNanos,
-    /// When the cluster last had a leader before this one.
-    led_until: BootNanos,
-    /// For each member, the time of its last confirmed renewal or of its daemon's start.
-    last_renewal: BTreeMap<NodeId, BootNanos>,
+    /// For each member, the time of its last report or of its daemon's start.
+    last_report: BTreeMap<NodeId, BootNanos>,
     /// When each new member first started, until it is in contact. Voters suspect it even earlier.
     joining: BTreeMap<NodeId, BootNanos>,
-    /// Each member's last confirmed renewal that contained a lease.
-    last_lease_renewal: BTreeMap<NodeId, BootNanos>,
+    /// Each member's last report that named an open lease.
+    last_report_with_lease: BTreeMap<NodeId, BootNanos>,
     /// The moves whose details are not reported yet. The key is the group of the move's
     /// first instance.
     pending_moves: BTreeMap<GroupId, UnreportedMove>,
@@ -56,20 +54,13 @@ struct Term {
     last_reported: BTreeMap<NodeId, (bool, BootNanos)>,
 }
 
-#[derive(Clone, Copy, Debug)]
-enum OutageStart {
-    At(BootNanos),
-    /// The outage began before this term. The time is looked up later, because the voters may not
-    /// have replied yet.
-    BeforeTerm,
-}
-
 #[derive(Debug)]
 struct UnreportedMove {
     moved: Move,
     seen: BootNanos,
-    since: OutageStart,
-    /// When the new holder first renewed.
+    /// When the outage began.
+    since: BootNanos,
+    /// When the new holder first reported the lease as open.
     served: Option<BootNanos>,
 }
 
@@ -95,15 +86,7 @@ impl EventRecorder {
             return;
         }
         self.report_moves(|_| true, reports, now, unix_ms);
-        self.term =
-            term.map(|number| Term { number, elected: now, led_until: now, ..Term::default() });
-    }
-
-    /// Records that some voter had no leader from `led_until` until this term.
-    pub fn handle_takeover(&mut self, term: u64, led_until: BootNanos) {
-        if let Some(own) = self.term.as_mut().filter(|own| own.number == term) {
-            own.led_until = led_until;
-        }
+        self.term = term.map(|number| Term { number, elected: now, ..Term::default() });
     }
 
     pub fn handle_applied(&mut self, state: &Arc<State>, now: BootNanos) {
@@ -113,13 +96,13 @@ impl EventRecorder {
         // Count a daemon's start as contact: the start is logged just before the first renewal.
         for (node, member) in &state.members {
             if before.members.get(node).is_some_and(|was| was.incarnation < member.incarnation) {
-                term.last_renewal.insert(*node, now);
+                term.last_report.insert(*node, now);
             }
             if member.incarnation > 0 && before.has_start(*node, 0) {
                 term.joining.insert(*node, now);
             }
         }
-        if Arc::ptr_eq(&before.journal, &state.journal) || state.common_format() < EVENTS {
+        if Arc::ptr_eq(&before.journal, &state.journal) {
             return;
         }
         let new = state.journal.moves().take_while(|(_, moved)| moved.epoch.0 > before.applied);
@@ -132,13 +115,14 @@ impl EventRecorder {
                 (Some(from), _) if moved.cause == Cause::Expired => {
                     let from = state.node_named(from).map(|found| found.0);
                     let failed = from.and_then(|from| self.liveness.failed.get(&from));
-                    failed.map_or_else(|| term.last_served(from), |at| OutageStart::At(*at))
+                    let served = from.and_then(|from| term.last_report_with_lease.get(&from));
+                    *failed.or(served).unwrap_or(&term.elected)
                 }
                 (None, Some(free)) => {
                     let free_ms = event.at_unix_ms.saturating_sub(free.since_unix_ms);
-                    OutageStart::At(now.before(Duration::from_millis(free_ms)))
+                    now.before(Duration::from_millis(free_ms))
                 }
-                (Some(_), _) | (None, None) => OutageStart::At(now),
+                (Some(_), _) | (None, None) => now,
             };
             let open = UnreportedMove { moved: moved.clone(), seen: now, since, served: None };
             term.pending_moves.insert(first, open);
@@ -151,17 +135,17 @@ impl EventRecorder {
         self.report_presence(node, true, now, unix_ms);
     }
 
-    /// Records a renewal by `from` that a quorum has confirmed. `good` lists its valid leases.
-    pub fn handle_confirmed(&mut self, from: NodeId, good: &[(GroupId, Epoch)], now: BootNanos) {
-        let Some(term) = &mut self.term else { return };
-        term.last_renewal.insert(from, now);
-        if !good.is_empty() {
-            term.last_lease_renewal.insert(from, now);
+    /// Records a report by `from` with its open `leases`, unless this leader is cut off.
+    pub fn handle_report(&mut self, from: NodeId, leases: &[(GroupId, Epoch)], now: BootNanos) {
+        let Some(term) = self.term.as_mut().filter(|_| self.liveness.has_quorum) else { return };
+        term.last_report.insert(from, now);
+        if !leases.is_empty() {
+            term.last_report_with_lease.insert(from, now);
         }
         if term.pending_moves.is_empty() {
             return;
         }
-        for (group, epoch) in good {
+        for (group, epoch) in leases {
             let open = term.pending_moves.get_mut(group);
             if let Some(open) =
                 open.filter(|open| open.moved.epoch == *epoch && open.served.is_none())
@@ -176,17 +160,9 @@ impl EventRecorder {
         self.liveness = liveness;
     }
 
-    /// Records a report by `from`, in a cluster that renews with the voters. It counts as a
-    /// confirmed renewal of the leases in `open`, unless this leader is cut off.
-    pub fn handle_report(&mut self, from: NodeId, open: &[(GroupId, Epoch)], now: BootNanos) {
-        if self.liveness.has_quorum {
-            self.handle_confirmed(from, open, now);
-        }
-    }
-
     /// Reports finished moves and changes of presence. Call this when the leader is otherwise idle.
     pub fn handle_idle(&mut self, reports: &Reports, now: BootNanos, unix_ms: u64) {
-        // A holder that gives up a lease sends the reason with its next renewal, so wait for that.
+        // A holder that gives up a lease sends the reason with its next report, so wait for that.
         let patience = self.timing.renew_interval * 2;
         let is_due = |open: &UnreportedMove| {
             (open.served.is_some() || open.moved.to.is_none())
@@ -219,7 +195,6 @@ impl EventRecorder {
         }
         let comparison = Comparison::of(&directors, &slots);
         for (group, UnreportedMove { mut moved, since, served, .. }) in due {
-            let since = term.resolve(since);
             let why = match &moved.from {
                 Some(from) if moved.cause == Cause::Expired => {
                     let at = time_of_day(unix_ms.saturating_sub(ms(now.since(since))));
@@ -248,9 +223,8 @@ impl EventRecorder {
         }
     }
 
-    /// Reports members as lost or back. A member is lost only if a quorum confirmed this leader
-    /// more than a ttl after the member's last renewal. Otherwise a leader that is cut off would
-    /// report every member as lost.
+    /// Reports members as lost or back. A member is lost once its renewals have failed, and its
+    /// report has expired.
     fn check_presence(&mut self, reports: &Reports, now: BootNanos, unix_ms: u64) {
         let state = self.state.clone();
         for (node, member) in state.members.iter().filter(|(_, member)| member.incarnation > 0) {
@@ -261,23 +235,23 @@ impl EventRecorder {
             if term.last_reported.get(node).is_some_and(|(said, _)| *said == is_absent) {
                 term.last_reported.remove(node);
             }
-            let Some(confirmed) = term.last_renewal.values().max() else { return };
-            let heard = term.last_renewal.get(node).copied();
+            if term.last_report.is_empty() {
+                return;
+            }
+            let heard = term.last_report.get(node).copied();
             let failed_at = self.liveness.failed.get(node).copied();
-            let is_overdue = if state.renews_with_voters() {
-                failed_at.is_some()
-            } else {
-                confirmed.since(heard.unwrap_or(term.elected)) > self.timing.ttl
-            };
             let is_fresh = heard.is_some_and(|at| now.since(at) < self.timing.renew_interval);
-            let is_in_contact = reports.get(*node).is_some() && !is_overdue;
+            let is_in_contact = reports.get(*node).is_some() && failed_at.is_none();
             let is_late = |at: &BootNanos| now.since(*at) > JOINS_WITHIN;
             if is_in_contact || term.joining.get(node).is_some_and(is_late) {
                 term.joining.remove(node);
             }
             match (reports.get(*node), is_absent) {
-                (None, false) if is_overdue && !term.joining.contains_key(node) => {
-                    let ago = now.since(failed_at.or(heard).unwrap_or(term.led_until));
+                (None, false)
+                    if let Some(at) = failed_at
+                        && !term.joining.contains_key(node) =>
+                {
+                    let ago = now.since(at);
                     self.report_presence(*node, true, now, unix_ms.saturating_sub(ms(ago)));
                 }
                 (Some(report), true) if !report.content.stopping && is_fresh => {
@@ -289,9 +263,7 @@ impl EventRecorder {
     }
 
     fn report_presence(&mut self, node: NodeId, is_absent: bool, now: BootNanos, at_unix_ms: u64) {
-        let Some(term) = self.term.as_mut().filter(|_| self.state.common_format() >= EVENTS) else {
-            return;
-        };
+        let Some(term) = &mut self.term else { return };
         let is_recent = |at| now.since(at) < self.timing.ttl * REPEAT_AFTER;
         if term
             .last_reported
@@ -307,20 +279,6 @@ impl EventRecorder {
             false => EventKind::MemberBack { node },
         };
         self.news.push_back(JournalRecord::Event(Event::new(at_unix_ms, what)));
-    }
-}
-
-impl Term {
-    fn last_served(&self, node: Option<NodeId>) -> OutageStart {
-        node.and_then(|node| self.last_lease_renewal.get(&node))
-            .map_or(OutageStart::BeforeTerm, |at| OutageStart::At(*at))
-    }
-
-    fn resolve(&self, since: OutageStart) -> BootNanos {
-        match since {
-            OutageStart::At(at) => at,
-            OutageStart::BeforeTerm => self.led_until,
-        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold_model::{BootNanos, Cause, Code, Condition, Epoch, GroupId, NodeId, Revision, Role};
 use leasehold_node_config::document::parse_toml;
-use leasehold_raft_core::lease::{Profile, Timing};
+use leasehold_raft_core::lease::{Liveness, Profile, Timing};
 use leasehold_raft_core::state::{
     Command, Entry, Event, EventKind, FORMAT, JournalRecord, Move, OUTAGES, State,
 };
@@ -40,7 +40,14 @@ impl Bench {
             cause: Cause::Created,
         });
         bench.lead(Some(1));
+        bench.recorder.handle_liveness(Liveness { has_quorum: true, ..Liveness::default() });
         bench
+    }
+
+    /// The voters find that `node` has not renewed since `ms`.
+    fn fail(&mut self, node: NodeId, ms: u64) {
+        let failed = [(node, at(ms))].into();
+        self.recorder.handle_liveness(Liveness { has_quorum: true, failed, ..Liveness::default() });
     }
 
     fn lead(&mut self, term: Option<u64>) {
@@ -60,7 +67,7 @@ impl Bench {
     fn renew(&mut self, after_ms: u64, node: NodeId) {
         self.ms += after_ms;
         let held = (self.state.leases[&WEB].holder == Some(node)).then(|| self.lease());
-        self.recorder.handle_confirmed(node, held.as_slice(), at(self.ms));
+        self.recorder.handle_report(node, held.as_slice(), at(self.ms));
     }
 
     fn expire(&mut self) {
@@ -92,6 +99,7 @@ fn an_expiry_outage_lasts_from_the_last_renewal_to_the_next_holders_first() {
     let mut bench = Bench::new();
     bench.renew(4000, DS1);
     bench.renew(1100, DS2);
+    bench.fail(DS1, 64_000);
     bench.expire();
     bench.renew(150, DS2);
     let moved = "web moved from ds1 to ds2 (down for up to 1.2 s): the lease expired; ds1 was last seen at 00:01:04 UTC";
@@ -110,15 +118,6 @@ fn the_leader_leaves_the_outage_to_a_holder_that_can_record_it() {
 }
 
 #[test]
-fn an_outage_includes_the_time_without_a_leader() {
-    let mut bench = Bench::new();
-    bench.expire();
-    bench.recorder.handle_takeover(1, at(30_000));
-    bench.renew(500, DS2);
-    assert!(bench.lines()[0].contains("(down for up to 30.5 s)"), "{:?}", bench.lines());
-}
-
-#[test]
 fn a_handover_outage_starts_at_the_release_even_if_the_leadership_moves() {
     let mut bench = Bench::new();
     bench.renew(100, DS1);
@@ -131,22 +130,13 @@ fn a_handover_outage_starts_at_the_release_even_if_the_leadership_moves() {
 }
 
 #[test]
-fn a_leader_that_is_cut_off_reports_no_member_as_lost() {
+fn a_member_is_reported_as_lost_only_once_the_voters_find_it_failed() {
     let mut bench = Bench::new();
     bench.renew(100, DS1);
-    bench.renew(100, DS2);
-    bench.ms += 60_000;
+    bench.renew(60_000, DS2);
     assert_eq!(bench.lines(), [""; 0]);
-}
-
-#[test]
-fn a_member_that_has_just_started_is_not_reported_as_lost() {
-    let mut bench = Bench::new();
-    bench.renew(5000, DS1);
-    bench.commit(Command::Started { node: DS2, incarnation: 2, format: FORMAT });
-    assert_eq!(bench.lines(), [""; 0]);
-    bench.renew(1100, DS1);
-    assert_eq!(bench.lines(), ["ds2 is unreachable"]);
+    bench.fail(DS1, 60_100);
+    assert_eq!(bench.lines(), ["ds1 is unreachable"]);
 }
 
 #[test]
@@ -200,6 +190,7 @@ fn a_new_member_has_some_time_to_get_in_contact() {
     // The time counts from its start, however long ago it was admitted.
     bench.ms += 60_000;
     bench.commit(Command::Started { node, incarnation: 1, format: FORMAT });
+    bench.fail(node, 0);
     for (after_ms, is_lost) in [(2000, false), (4000, false), (30_000, true)] {
         bench.renew(after_ms, DS2);
         assert_eq!(bench.lines().contains(&"ds3 is unreachable".to_owned()), is_lost);

@@ -6,7 +6,7 @@ use leasehold_model::Code;
 use leasehold_node_core::observability::presence::Presence;
 use leasehold_node_core::placement::FailoverPreview;
 use leasehold_raft::clock::boot_now;
-use leasehold_raft::state::{Outage, VOTER_RENEWALS};
+use leasehold_raft::state::Outage;
 
 use super::view::View;
 
@@ -20,8 +20,7 @@ impl View {
         let state = &presence.state;
         let now = boot_now();
         let running = self.outages.running(state.timing(self.raft.timing()).ttl);
-        // Before that format, only the leader hears the holders.
-        if running.is_empty() || state.common_format() < VOTER_RENEWALS {
+        if running.is_empty() {
             return BTreeMap::new();
         }
         let findings = preview.and_then(|preview| preview.findings.as_ref());

@@ -21,6 +21,7 @@ use leasehold_node_core::quorum::votes::{share_a_vote, wanted_voters};
 use leasehold_node_lease::{Outages, governor};
 use leasehold_raft::clock::unix_ms;
 use leasehold_raft::identity::Identity;
+use leasehold_raft::lease::IDLE_INTERVAL;
 use leasehold_raft::node::{Leadership, RaftNode};
 use leasehold_raft::state::{Lease, Member, State};
 use tokio::sync::watch;
@@ -395,7 +396,7 @@ impl View {
     /// not arrive here.
     pub(super) fn is_unreached(&self, leadership: &Leadership) -> bool {
         // Like the leader, allow for lost heartbeats and new connections.
-        let limit = self.raft.connection_timeout() * 2 + self.raft.idle_interval() * 3;
+        let limit = self.raft.connection_timeout() * 2 + IDLE_INTERVAL * 3;
         let reached = self.raft.leader_sent_within(leadership.term, limit);
         !leadership.is_leader && !reached && self.raft.has_leader()
     }

@@ -1,11 +1,8 @@
 //! One test for each rule of the lease protocol. `jepsen/model/src` and `jepsen/sim` test the whole
 //! protocol under faults.
 
-mod grantor;
 mod holder;
 mod holder_bench;
-mod old_renewer;
-mod takeover;
 mod timing;
 
 use std::time::Duration;

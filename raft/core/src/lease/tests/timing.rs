@@ -95,8 +95,6 @@ fn the_holder_stops_before_the_grantor_expires_the_lease() {
     // The ttl of 1000 ms, plus 1 % drift, plus the margin of 20 ms.
     assert_eq!(timing.expiry(at(5000)), at(6030));
     assert_eq!(timing.stretched(Duration::from_nanos(1)), Duration::from_nanos(2));
-    assert_eq!(timing.shrunk(Duration::from_nanos(1)), Duration::ZERO);
-    assert_eq!(timing.shrunk(ms(1010)), ms(1000));
 }
 
 #[test]

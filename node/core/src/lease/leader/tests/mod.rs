@@ -7,8 +7,8 @@ mod pause;
 mod revocations;
 mod shares;
 mod site;
+mod stored_by_0_1_0;
 mod timing;
-mod via_leader;
 
 use std::time::Duration;
 

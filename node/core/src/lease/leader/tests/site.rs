@@ -164,7 +164,7 @@ impl LeaderWithDirectors {
                 }
                 MemberCommand::Report { sent, programmed, .. } => {
                     self.report(node, sent, programmed, daemon.report.clone());
-                    daemon.member.handle_answer(sent, Some(Leases::new()), now);
+                    daemon.member.handle_answer(sent, true, now);
                 }
                 MemberCommand::Release { leases, cause } => {
                     self.leader.handle_release(0, node, leases, cause);

@@ -164,7 +164,7 @@ impl Cluster {
                         Contact { answers: true, votes: true },
                         now,
                     );
-                    member.handle_answer(sent, Some(Vec::new()), now);
+                    member.handle_answer(sent, true, now);
                 }
                 MemberCommand::Release { leases, cause }
                     if has_raft && !self.without_releases.contains(&node) =>

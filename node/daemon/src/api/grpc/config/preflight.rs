@@ -109,7 +109,7 @@ impl ConfigService {
         let mut request = PreflightRequest { base: base.0, changes: Vec::new(), parcel: None };
         if changes.len() > INLINE_BYTES {
             request.parcel =
-                self.raft.upload(node, address, changes.to_vec()).await.map_err(describe)?;
+                Some(self.raft.upload(node, address, changes.to_vec()).await.map_err(describe)?);
         } else {
             request.changes = changes.to_vec();
         }

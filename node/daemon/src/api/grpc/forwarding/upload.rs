@@ -52,14 +52,12 @@ impl Forwarder {
         {
             let changes = config.changes_since(&base.config);
             let upload = json(&Upload { base: base.revision, changes })?;
-            upload_id = self.raft.upload(node, &address, upload).await.map_err(|status| {
+            let uploaded = self.raft.upload(node, &address, upload).await;
+            upload_id = Some(uploaded.map_err(|status| {
                 let why = status.message();
                 no_leader(not_made(format!("the upload to the leader failed ({why})")))
-            })?;
+            })?);
         }
-        // After an upload, `config` is the JSON `null` rather than empty. An older leader that does
-        // not support uploads rejects `null`, but would read an empty field as an empty
-        // configuration.
         let config = json(&config.filter(|_| upload_id.is_none()))?;
         Ok(ApplyRequest { config, parcel: upload_id, ..request.clone() })
     }

@@ -1,0 +1,71 @@
+//! Tests of a cluster that version 0.1.0 has stored.
+
+use leasehold_raft_core::lease::Profile;
+use leasehold_raft_core::state::{FORMAT, VOTER_RENEWALS};
+
+use super::*;
+
+/// All members were switched off while ds1 held the only lease.
+fn stored() -> LeaderWithDirectors {
+    let mut site = LeaderWithDirectors::new(1);
+    assert_eq!(site.daemons[&DS1].open.len(), 1);
+    site.daemons.clear();
+    site.run(20);
+    let state = Arc::make_mut(&mut site.state);
+    state.revocations = None;
+    state.members.values_mut().for_each(|member| member.format = VOTER_RENEWALS - 1);
+    site.leader = Leader::new(DS3, Timing::profile(Profile::Relaxed), site.now);
+    site.lead(Some(2));
+    site
+}
+
+fn start(site: &mut LeaderWithDirectors, node: NodeId) {
+    let incarnation = site.state.members[&node].incarnation + 1;
+    site.commit(Command::Started { node, incarnation, format: FORMAT });
+    let mut daemon = Daemon::start(node, &site.state, Fencing::Program);
+    daemon.report.interfaces_up = ["eth0".to_owned()].into();
+    site.daemons.insert(node, daemon);
+}
+
+fn answering(site: &LeaderWithDirectors) -> Vec<NodeId> {
+    site.daemons
+        .iter()
+        .filter(|(_, daemon)| !daemon.open.is_empty())
+        .map(|(node, _)| *node)
+        .collect()
+}
+
+/// ds2 and ds3 run this version, and have waited for ds1 for a minute.
+fn without_ds1() -> LeaderWithDirectors {
+    let mut site = stored();
+    start(&mut site, DS2);
+    start(&mut site, DS3);
+    let applied = site.state.applied;
+    site.run(600);
+    assert_eq!(site.state.applied, applied, "the leader has decided something");
+    assert_eq!(answering(&site), []);
+    assert!(site.leader.poll_timeout() > site.now, "the leader never sleeps");
+    site
+}
+
+#[test]
+fn it_serves_once_the_last_member_has_started_with_this_version() {
+    let mut site = without_ds1();
+    start(&mut site, DS1);
+    site.run(10);
+    assert_eq!(answering(&site), [DS1]);
+}
+
+#[test]
+fn the_lease_of_a_removed_member_is_waited_out() {
+    let mut site = without_ds1();
+    site.commit(Command::Remove { node: DS1 });
+    // For all that the others know, an old leader has just confirmed that lease.
+    let until = site.now.after(Timing::profile(Profile::Relaxed).ttl);
+    while site.now < until {
+        site.run(1);
+        assert_eq!(answering(&site), []);
+    }
+    site.run(10);
+    assert_eq!(answering(&site), [DS2]);
+}
