@@ -78,7 +78,6 @@ pub struct Candidacy {
     pub conditions: Vec<Condition>,
     /// The configured priority; 0 for a spare.
     pub configured: u8,
-
     /// A router outside the cluster, if this director receives its adverts for the instance.
     pub foreign: Option<String>,
 }
@@ -86,12 +85,12 @@ pub struct Candidacy {
 impl Candidacy {
     /// A candidacy without conditions.
     pub(super) fn new(director: &Director<'_>, slot: &PlacementSlot<'_>) -> Self {
-        let (priority, configured, delta) = priority(director, slot);
+        let Priority { effective, configured, delta } = priority(director, slot);
         let foreign = slot.members.iter().find_map(|(name, _)| {
             let (address, priority) = slot.report_of(director)?.foreigners.get(*name)?.master?;
             Some(format!("{address} advertises priority {priority}"))
         });
-        let rank = Rank { priority, delta, ..Rank::default() };
+        let rank = Rank { priority: effective, delta, ..Rank::default() };
         Self { rank, conditions: Vec::new(), configured, foreign }
     }
 
@@ -211,7 +210,7 @@ pub(super) fn conditions(director: &Director<'_>, slot: &PlacementSlot<'_>) -> V
 fn why_yielding(director: &Director<'_>, slot: &PlacementSlot<'_>) -> Option<String> {
     match slot.foreign {
         Some(Foreign::Master { priority: theirs, address })
-            if theirs >= priority(director, slot).0 || !slot.preempt() =>
+            if theirs >= priority(director, slot).effective || !slot.preempt() =>
         {
             return Some(format!("{address} is master with priority {theirs}"));
         }
@@ -280,16 +279,27 @@ pub fn wire_of<'a>(
     up.find(|name| !report.without_neighbours.contains(*name))
 }
 
-/// The effective priority, configured priority and tracking delta of the instance with the lowest
-/// effective priority. A sync group has the priority of its lowest member.
-fn priority(director: &Director<'_>, slot: &PlacementSlot<'_>) -> (u8, u8, i16) {
+/// Priorities are ordered by their effective value first.
+#[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Priority {
+    effective: u8,
+    configured: u8,
+    /// What tracking adds.
+    delta: i16,
+}
+
+/// A sync group has the priority of its lowest instance. A director that never holds it has 0.
+fn priority(director: &Director<'_>, slot: &PlacementSlot<'_>) -> Priority {
+    if slot.excludes(director.name) {
+        return Priority::default();
+    }
     let of = |(name, instance): &(&str, &Instance)| {
         let configured = instance.priority_of(director.name);
         let delta = director.report.and_then(|report| report.priority_delta.get(*name));
         let delta = delta.copied().unwrap_or(0);
-        (effective(configured, delta), configured, delta)
+        Priority { effective: effective(configured, delta), configured, delta }
     };
-    slot.members.iter().map(of).min().filter(|_| !slot.excludes(director.name)).unwrap_or_default()
+    slot.members.iter().map(of).min().unwrap_or_default()
 }
 
 /// The priority after tracking, clamped to 1..=254 as in keepalived. 0 and 255 never change.
