@@ -7,7 +7,7 @@ use leasehold_model::{BootNanos, GroupId, NodeId};
 
 use super::board::Board;
 use super::rank::Rank;
-use super::wait::Wait;
+use super::wait::{Decision, Wait};
 use super::{Cause, Foreign, PlacementSlot, Placer};
 use crate::placement::timers::{BALANCE_AFTER, YIELD_SETTLES};
 
@@ -127,7 +127,7 @@ impl Round<'_> {
     fn wait_for_grant(&mut self, slot: &PlacementSlot<'_>) -> Option<Ruling> {
         let is_new = slot.holder.is_none() && slot.cause == Cause::Created;
         if is_new || slot.foreign == Some(Foreign::PossiblyKeepalived) {
-            return self.wait_for_checks(slot, None, Cause::Created);
+            return self.wait_for_checks(slot, Decision::FirstGrant, Cause::Created);
         }
         let at = self.placer.yielded.get(&slot.group)?.after(YIELD_SETTLES);
         (self.now < at).then_some(Ruling::WaitUntil(at, Awaited::Delay))
@@ -216,17 +216,18 @@ impl Round<'_> {
         to: NodeId,
         cause: Cause,
     ) -> Ruling {
-        self.wait_for_checks(slot, Some(to), cause).unwrap_or(Ruling::Move { to, cause })
+        self.wait_for_checks(slot, Decision::MoveTo(to), cause)
+            .unwrap_or(Ruling::Move { to, cause })
     }
 
-    /// `None` once a new group may be granted, or a held group may move to `rival`.
+    /// `None` once the decision may be made.
     fn wait_for_checks(
         &mut self,
         slot: &PlacementSlot<'_>,
-        rival: Option<NodeId>,
+        decision: Decision,
         cause: Cause,
     ) -> Option<Ruling> {
-        let wait = Wait::new(self.placer.waits.get(&slot.group), rival, slot.revision, self.now);
+        let wait = Wait::new(self.placer.waits.get(&slot.group), decision, slot.revision, self.now);
         self.waits.insert(slot.group, wait);
         let is_over = wait.is_over(self.board.directors, slot, cause, self.now);
         (!is_over).then_some(Ruling::WaitUntil(wait.until, Awaited::Checks))

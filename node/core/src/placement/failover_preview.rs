@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::board::Board;
 use super::decide::{Ruling, decide};
+use super::wait::Decision;
 use super::{Director, PlacementSlot, Placer, describe_bar};
 use crate::observability::cluster_health::{self, LeaderFindings};
 
@@ -169,7 +170,7 @@ fn has_pending_move(board: Board<'_>) -> bool {
     // Without a history, every delay has only just begun.
     let (rulings, waits) = decide(board, &Placer::new(), BootNanos(0));
     rulings.iter().any(|ruling| matches!(ruling, Ruling::Move { .. }))
-        || waits.values().any(|wait| wait.rival.is_some())
+        || waits.values().any(|wait| wait.decision != Decision::FirstGrant)
 }
 
 fn by_member<T>(

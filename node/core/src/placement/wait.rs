@@ -5,16 +5,24 @@
 //! program the new service. Their reports arrive one by one, so for a moment one director looks
 //! better than the others. Without the wait, a VIP would go there and then move again.
 
+use std::mem::discriminant;
+
 use leasehold_model::{BootNanos, Cause, Code, Instance, MemberReport, NodeId, Revision};
 
 use super::{Director, Foreign, Lag, PlacementSlot};
 use crate::placement::timers::CHECKED_WITHIN;
 
-/// A pending decision: the first grant of a new group, or a move from a holder that still serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Decision {
+    /// The first grant of a new group.
+    FirstGrant,
+    /// A move from a holder that still serves, to a director that ranks above it.
+    MoveTo(NodeId),
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Wait {
-    /// The director that ranks above the holder; `None` for a new group.
-    pub(super) rival: Option<NodeId>,
+    pub(super) decision: Decision,
     /// The revision at which the wait began. Later revisions are ignored, so that a stream of
     /// changes can't postpone the decision.
     revision: Revision,
@@ -25,13 +33,15 @@ impl Wait {
     /// Continues the group's wait from the previous round (`before`), or starts a new wait.
     pub(super) fn new(
         before: Option<&Self>,
-        rival: Option<NodeId>,
+        decision: Decision,
         revision: Revision,
         now: BootNanos,
     ) -> Self {
-        let begun = Self { rival, revision, until: now.after(CHECKED_WITHIN) };
-        let before = before.filter(|before| before.rival.is_some() == rival.is_some());
-        before.map_or(begun, |before| Self { rival, ..*before })
+        // A move to another director than before continues the wait.
+        match before.filter(|before| discriminant(&before.decision) == discriminant(&decision)) {
+            Some(same_kind) => Self { decision, ..*same_kind },
+            None => Self { decision, revision, until: now.after(CHECKED_WITHIN) },
+        }
     }
 
     /// Whether the decision for `cause` may be made.
@@ -42,10 +52,10 @@ impl Wait {
         cause: Cause,
         now: BootNanos,
     ) -> bool {
-        let is_concerned = |director: &&Director<'_>| match self.rival {
-            Some(rival) => director.node == rival || slot.holder == Some(director.node),
-            None if slot.excludes(director.name) => false,
-            None => !director.drained && director.lag == Lag::None,
+        let is_concerned = |director: &&Director<'_>| match self.decision {
+            Decision::MoveTo(rival) => director.node == rival || slot.holder == Some(director.node),
+            Decision::FirstGrant if slot.excludes(director.name) => false,
+            Decision::FirstGrant => !director.drained && director.lag == Lag::None,
         };
         let mut reports = directors.iter().filter(is_concerned).filter_map(|found| found.report);
         now >= self.until
@@ -65,10 +75,10 @@ impl Wait {
                 && (instance.cloud.is_none()
                     || report.attachments.get(*name).is_some_and(|status| status.is_tested))
         };
-        match self.rival {
-            Some(_) if cause == Cause::Unserviceable => health,
-            Some(_) => priority,
-            None => {
+        match self.decision {
+            Decision::MoveTo(_) if cause == Cause::Unserviceable => health,
+            Decision::MoveTo(_) => priority,
+            Decision::FirstGrant => {
                 priority
                     && health
                     && is_current(report.other_clusters_checked)
