@@ -1,4 +1,6 @@
 //! A reload, by the `Reload` call or by SIGHUP: applies this host's file if only the file has changed.
+//!
+//! It has two parts, which succeed or fail apart: this director's arbiter, and the rest of the file.
 
 use std::sync::Arc;
 
@@ -57,15 +59,12 @@ impl ConfigService {
         validate::message(&request.message)?;
         let dry_run = request.dry_run;
         let arbiter = self.reload_arbiter(dry_run).await;
-        let result = match self.try_reload(author, request).await {
+        let rest = match self.try_reload(author, request).await {
             // Another change came first. It may be the same edit, reloaded on another host.
             Err(status) if status.code() == Code::Aborted => self.try_reload(author, request).await,
             result => result,
         };
-        let result = match arbiter {
-            Some(change) => with_arbiter_change(result, change, dry_run),
-            None => result,
-        };
+        let result = report_both(arbiter, rest, dry_run);
         match &result {
             _ if dry_run => {}
             Ok(answer) => log(answer),
@@ -190,28 +189,34 @@ impl ConfigService {
     }
 }
 
-fn with_arbiter_change(
-    result: Result<ApplyResponse, Status>,
-    change: &str,
+/// One result for both parts of a reload. `arbiter` says how the arbiter has changed, if it has.
+fn report_both(
+    arbiter: Option<&str>,
+    rest: Result<ApplyResponse, Status>,
     dry_run: bool,
 ) -> Result<ApplyResponse, Status> {
-    if dry_run {
+    let Some(change) = arbiter else { return rest };
+    let done = format!("this director's arbiter was {change}");
+    match rest {
+        Ok(mut answer) if dry_run => {
+            answer.warnings.push(format!("by a plain reload, this director's arbiter is {change}"));
+            Ok(answer)
+        }
+        Ok(mut answer) => {
+            answer.changed_settings.push(done);
+            // Without a change, the summary would say why there is none.
+            let summary = if answer.changed { answer.summary } else { String::new() };
+            Ok(ApplyResponse { changed: true, summary, ..answer })
+        }
         // On a terminal, a reload ends with its failed dry run.
-        let remedy = "to take the changed arbiter even so, run `leasehold reload </dev/null`";
-        let mut answer = result
-            .map_err(|status| reworded(&status, format!("{}; {remedy}", status.message())))?;
-        answer.warnings.push(format!("by a plain reload, this director's arbiter is {change}"));
-        return Ok(answer);
+        Err(status) if dry_run => {
+            let remedy = "to take the changed arbiter even so, run `leasehold reload </dev/null`";
+            Err(reworded(&status, format!("{}; {remedy}", status.message())))
+        }
+        Err(status) => {
+            Err(reworded(&status, format!("{done}, but the rest failed: {}", status.message())))
+        }
     }
-    let line = format!("this director's arbiter was {change}");
-    let mut answer = result.map_err(|status| {
-        reworded(&status, format!("{line}, but the rest failed: {}", status.message()))
-    })?;
-    if !answer.changed {
-        (answer.changed, answer.summary) = (true, String::new());
-    }
-    answer.changed_settings.push(line);
-    Ok(answer)
 }
 
 fn reworded(status: &Status, message: String) -> Status {
