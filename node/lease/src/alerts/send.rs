@@ -1,7 +1,7 @@
 //! One attempt at one channel, which may take several members.
 
 use leasehold_node_core::observability::alerts::{
-    Attempt, Candidate, Channel, Message, candidates,
+    Attempt, Candidate, Channel, Failures, Message, candidates,
 };
 use leasehold_raft::state::Member;
 
@@ -21,9 +21,8 @@ pub(super) async fn from_any_member(
     // The reply may have been lost on the way to the member that tried last.
     let first = message.progress.unanswered.checked_rem(all.len()).unwrap_or(0);
     all.rotate_left(first);
-    let mut attempt = Attempt::Refused;
-    let mut is_rest_refused = false;
-    for Candidate { node, member, on_failure } in all {
+    let mut failures = Failures::default();
+    for Candidate { node, member, failure_counts } in all {
         let result = host.send_from((node, member), channel, message).await;
         message.progress.reached.extend(result.reached_recipients);
         if result.error.is_none() {
@@ -32,17 +31,9 @@ pub(super) async fn from_any_member(
         if result.unanswered {
             return Attempt::Unanswered;
         }
-        if result.refused {
-            is_rest_refused |=
-                on_failure == Attempt::Failed && !message.progress.reached.is_empty();
-        } else {
-            attempt = attempt.max(on_failure);
+        if failure_counts {
+            failures.add(result.refused, &message.progress);
         }
     }
-    match (message.progress.reached.is_empty(), is_rest_refused) {
-        (true, _) => attempt,
-        // The relay refuses the other recipients for good, and no other member has got further.
-        (false, true) => Attempt::Delivered,
-        (false, false) => Attempt::Deferred,
-    }
+    failures.attempt(&message.progress)
 }

@@ -19,7 +19,7 @@ mod watch;
 use leasehold_model::NodeId;
 use leasehold_raft_core::state::{ALERTS, Alert, AlertLog, State};
 
-pub use candidates::{Candidate, candidates};
+pub use candidates::{Candidate, Failures, candidates};
 pub use channel::{Channel, HAND_OVER_WITHIN, PostFormat, webhook_name};
 pub use compose::site_name;
 pub use faults::Observation;

@@ -276,12 +276,27 @@ fn only_a_director_with_a_quorum_asks_the_others_and_a_witness_is_asked_last() {
     state.members.get_mut(&NodeId(1)).unwrap().role = Role::Witness;
     let asked = |sender, channel: &Channel, has_quorum| {
         let all = candidates(&state, NodeId(sender), channel, has_quorum, |node, _| node.0 != 4);
-        Vec::from_iter(all.iter().map(|next| (next.node.0, next.on_failure == Attempt::Failed)))
+        Vec::from_iter(all.iter().map(|next| (next.node.0, next.failure_counts)))
     };
     assert_eq!(asked(3, &Channel::Mail, true), [(3, true), (2, true), (1, false)]);
     assert_eq!(asked(3, &Channel::Fifo(String::new()), true), [(3, true), (2, true)]);
     assert_eq!(asked(3, &Channel::Mail, false), [(3, true)]);
     assert_eq!(asked(1, &Channel::Mail, true), [(1, true)]);
+}
+
+#[test]
+fn a_partly_sent_mail_is_done_only_if_the_relay_refuses_the_other_recipients() {
+    let unsent = Progress::default();
+    let partly = Progress { reached: ["ops@example.org".to_owned()].into(), ..Progress::default() };
+    let attempt = |tries: &[(bool, &Progress)]| {
+        let mut failures = Failures::default();
+        tries.iter().for_each(|(is_refusal, progress)| failures.add(*is_refusal, progress));
+        failures.attempt(tries.last().unwrap().1)
+    };
+    assert_eq!(attempt(&[(true, &unsent)]), Attempt::Refused);
+    assert_eq!(attempt(&[(false, &unsent), (true, &unsent)]), Attempt::Failed);
+    assert_eq!(attempt(&[(true, &unsent), (false, &partly)]), Attempt::Deferred);
+    assert_eq!(attempt(&[(false, &partly), (true, &partly)]), Attempt::Delivered);
 }
 
 #[test]
