@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use leasehold_model::{NodeId, Role};
 use leasehold_node_core::observability::alerts::{
-    Attempt, Channel, FaultWatch, Message, Observation, Progress, Schedule, is_obsolete, is_sender,
+    Attempt, Channel, FaultWatch, Message, Observation, Obsolete, Progress, Schedule, is_sender,
     site_name,
 };
 use leasehold_node_core::observability::cluster_health::ClusterHealth;
@@ -61,8 +61,7 @@ pub struct AlertTask<H> {
     raft: RaftNode,
     faults: FaultWatch,
     unrecorded: watch::Sender<AlertLog>,
-    /// See [`record::run`].
-    first_unsent: watch::Sender<u64>,
+    obsolete: watch::Sender<Obsolete>,
     schedules: BTreeMap<String, Schedule>,
     attempts: JoinSet<EndedAttempt>,
     /// At most one proposal of the unfinished work.
@@ -72,10 +71,11 @@ pub struct AlertTask<H> {
 impl<H: Host> AlertTask<H> {
     /// `unrecorded` should outlast the daemon.
     pub fn new(host: H, raft: RaftNode, unrecorded: watch::Sender<AlertLog>) -> Self {
-        let first_unsent = watch::Sender::new(unrecorded.borrow().next_number());
-        tokio::spawn(record::run(raft.clone(), unrecorded.clone(), first_unsent.subscribe()));
+        let obsolete =
+            watch::Sender::new(Obsolete { first_unsent: unrecorded.borrow().next_number() });
+        tokio::spawn(record::run(raft.clone(), unrecorded.clone(), obsolete.subscribe()));
         let (faults, schedules, attempts, proposals) = Default::default();
-        Self { host, raft, faults, unrecorded, first_unsent, schedules, attempts, proposals }
+        Self { host, raft, faults, unrecorded, obsolete, schedules, attempts, proposals }
     }
 
     /// The settings have changed, so the cause of a failure may have gone.
@@ -100,12 +100,8 @@ impl<H: Host> AlertTask<H> {
             let Some((alert, progress)) = schedule.poll((name, channel), &log, now, unix_ms) else {
                 continue;
             };
-            let message = Message::new(&alert, &log, &site_name(state), H::format_time);
+            let message = Message::new(&alert, name, &log, &site_name(state), H::format_time);
             let mut message = Message { progress, ..message };
-            // A member that is cut off may still fire them, and Alertmanager would tell each change.
-            if !alert.undelivered.contains(name) {
-                message.resolved.clear();
-            }
             let host = self.host.clone();
             let name = name.clone();
             let channel = channel.clone();
@@ -123,20 +119,16 @@ impl<H: Host> AlertTask<H> {
         else {
             return std::future::pending().await;
         };
-        // If somebody may have this alert, its end must be told, even if it was dropped meanwhile.
-        let is_droppable = is_obsolete(&alert, &self.raft.state().borrow());
-        if is_droppable && result >= Attempt::Deferred {
-            self.first_unsent.send_modify(|first| *first = (alert.number + 1).max(*first));
+        let state = self.raft.state().borrow().clone();
+        if self.obsolete.send_if_modified(|own| own.handle_attempt(&alert, result, &state)) {
             self.record(Alert::clone(&alert));
         }
         let log = self.log();
-        let mut updated = Alert::clone(&alert);
         let schedule = self.schedules.entry(channel.clone()).or_default();
-        let is_done = schedule.handle_attempt((alert, progress), result, &log, boot_now());
-        // A dropped alert must not return as the latest.
-        let is_kept = log.alerts().iter().any(|kept| kept.is_same(&updated));
-        if is_done && is_kept && updated.undelivered.remove(&channel) {
-            self.record(updated);
+        if let Some(done) =
+            schedule.handle_attempt(&channel, (alert, progress), result, &log, boot_now())
+        {
+            self.record(done);
         }
     }
 

@@ -2,29 +2,25 @@
 //! possible. The daemon saves them until then, so that an incident's end is told after a restart or a
 //! `recover`.
 
-use leasehold_node_core::observability::alerts::is_obsolete;
+use leasehold_node_core::observability::alerts::Obsolete;
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::{ALERTS, AlertLog, Command};
 use tokio::sync::watch;
 
 use super::INTERVAL;
 
-/// Alerts with a lower number than `first_unsent` may have arrived somewhere, or are from before
-/// this daemon's start.
 pub(super) async fn run(
     raft: RaftNode,
     unrecorded: watch::Sender<AlertLog>,
-    first_unsent: watch::Receiver<u64>,
+    obsolete: watch::Receiver<Obsolete>,
 ) {
     while !raft.has_leader() {
         tokio::time::sleep(INTERVAL / 10).await;
     }
     // Only now, since a later loss of the quorum is no slow start of the network.
     let state = raft.state().borrow().clone();
-    let first_unsent = *first_unsent.borrow();
-    unrecorded.send_if_modified(|own| {
-        own.remove(|alert| alert.number >= first_unsent && is_obsolete(alert, &state))
-    });
+    let obsolete = *obsolete.borrow();
+    unrecorded.send_if_modified(|own| own.remove(|alert| obsolete.contains(alert, &state)));
     let mut changes = unrecorded.subscribe();
     while changes.wait_for(|own| !own.is_empty()).await.is_ok() {
         let state = raft.state().borrow().clone();

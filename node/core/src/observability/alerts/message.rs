@@ -44,7 +44,13 @@ pub struct Message {
 impl Message {
     /// `utc` formats a time.
     #[must_use]
-    pub fn new(alert: &Alert, log: &AlertLog, site: &str, utc: impl Fn(u64) -> String) -> Self {
+    pub fn new(
+        alert: &Alert,
+        channel: &str,
+        log: &AlertLog,
+        site: &str,
+        utc: impl Fn(u64) -> String,
+    ) -> Self {
         let Alert { cluster, node, unix_ms, is_own_view, subject, summary, .. } = alert.clone();
         let mut around = log.alerts().split(|other| other.is_same(alert));
         let earlier = around.next().unwrap_or_default();
@@ -70,7 +76,10 @@ impl Message {
         let inherited = incident.clone().find(|other| is_own_view && !other.is_own_view);
         let mut firing = labels_of(alert);
         firing.extend(inherited.into_iter().flat_map(|other| labels_of(other)));
+        // A repeat resolves nothing. A member that is cut off may still fire those alerts, and
+        // Alertmanager would tell each change.
         let resolved = incident
+            .filter(|_| alert.undelivered.contains(channel))
             .filter(|other| !is_own_view || (other.is_own_view && other.node == alert.node))
             .flat_map(|other| labels_of(other));
         Self {

@@ -46,10 +46,33 @@ pub fn is_sender(state: &State, node: NodeId, leads: bool, unrecorded: &AlertLog
             .is_some_and(|last| !last.faults.is_empty() || !last.undelivered.is_empty())
 }
 
-/// Whether a daemon that has found its first leader may drop this alert of its own: it is drained,
-/// and could tell nobody. Its network was down, as it is for a while after a reboot.
-#[must_use]
-pub fn is_obsolete(alert: &Alert, state: &State) -> bool {
+/// The alerts of its own that a daemon drops when it finds its first leader: it is drained, and
+/// could tell nobody. Its network was down, as it is for a while after a reboot.
+#[derive(Clone, Copy, Debug)]
+pub struct Obsolete {
+    /// Alerts with a lower number may have arrived somewhere, or are from before this start.
+    pub first_unsent: u64,
+}
+
+impl Obsolete {
+    #[must_use]
+    pub fn contains(self, alert: &Alert, state: &State) -> bool {
+        alert.number >= self.first_unsent && is_untold_by_drained(alert, state)
+    }
+
+    /// Returns true if the alert must be recorded again, in case it was dropped meanwhile: somebody
+    /// may have it, so its end must be told.
+    pub fn handle_attempt(&mut self, alert: &Alert, attempt: Attempt, state: &State) -> bool {
+        let may_have_arrived = !matches!(attempt, Attempt::Refused | Attempt::Failed);
+        let must_stay = may_have_arrived && is_untold_by_drained(alert, state);
+        if must_stay {
+            self.first_unsent = self.first_unsent.max(alert.number + 1);
+        }
+        must_stay
+    }
+}
+
+fn is_untold_by_drained(alert: &Alert, state: &State) -> bool {
     let mut channels = Channel::all(&state.config.global.alerts).into_keys();
     alert.is_own_view
         && state.node_named(&alert.node).is_some_and(|(_, member)| member.drained)

@@ -45,7 +45,7 @@ impl Progress {
 }
 
 /// The result of trying a channel.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Attempt {
     /// The server has answered, and will answer the same again.
     Refused,
@@ -118,15 +118,16 @@ impl Schedule {
         Some((alert.clone(), retried.map(|(_, progress)| progress).unwrap_or_default()))
     }
 
-    /// Returns whether the channel is done with `alert`. An alert that is refused or deferred, or has
-    /// twice got no reply, does not hold up a newer.
+    /// Returns the alert to record, if `channel` is now done with it. An alert that is refused or
+    /// deferred, or has twice got no reply, does not hold up a newer.
     pub fn handle_attempt(
         &mut self,
+        channel: &str,
         (alert, mut progress): (Arc<Alert>, Progress),
         attempt: Attempt,
         log: &AlertLog,
         now: BootNanos,
-    ) -> bool {
+    ) -> Option<Alert> {
         progress.unanswered += usize::from(attempt == Attempt::Unanswered);
         let is_latest = log.alerts().last().is_some_and(|last| last.is_same(&alert));
         let pause = match attempt {
@@ -138,11 +139,14 @@ impl Schedule {
             Attempt::Refused if is_latest => Some(RETRY_REFUSED_AFTER),
             Attempt::Refused | Attempt::Delivered => None,
         };
+        let mut done = Alert::clone(&alert);
         self.is_running = false;
         self.retried = pause.map(|_| (alert, progress));
         self.failures = pause.map_or(0, |_| self.failures.saturating_add(1));
-        (self.due, self.repeat_at) =
-            (now.after(pause.unwrap_or(RETRY.first)), now.after(REPEAT_EVERY));
-        pause.is_none()
+        self.due = now.after(pause.unwrap_or(RETRY.first));
+        self.repeat_at = now.after(REPEAT_EVERY);
+        // A dropped alert must not return as the latest.
+        let is_kept = log.alerts().iter().any(|kept| kept.is_same(&done));
+        (pause.is_none() && is_kept && done.undelivered.remove(channel)).then_some(done)
     }
 }

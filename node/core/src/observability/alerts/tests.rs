@@ -118,19 +118,19 @@ impl Sender {
             let ((now, unix_ms), log) = (self.tick(), &mut self.state.alerts);
             schedule.handle_role(true, true, now);
             let due = schedule.poll((&"mail".to_owned(), channel), log, now, unix_ms)?;
-            let mut alert = due.0.clone();
-            if schedule.handle_attempt(due, attempt, log, now) {
-                Arc::make_mut(&mut alert).undelivered.clear();
-                log.merge(&alert);
+            let number = due.0.number;
+            if let Some(mut done) = schedule.handle_attempt("mail", due, attempt, log, now) {
+                done.undelivered.clear();
+                log.merge(&done);
             }
-            Some((second, alert.number))
+            Some((second, number))
         };
         (1..=seconds).filter_map(step).collect()
     }
 
     fn message(&self, nth: usize) -> Message {
         let log = &self.state.alerts;
-        Message::new(&log.alerts()[nth], log, &site_name(&self.state), |ms| ms.to_string())
+        Message::new(&log.alerts()[nth], "mail", log, &site_name(&self.state), |ms| ms.to_string())
     }
 
     /// The faults that fire in Alertmanager with an alert, and those that end.
@@ -377,11 +377,26 @@ fn only_a_drained_member_drops_a_view_that_it_could_tell_nobody() {
     let mut sender = Sender::new();
     sender.sees(&[NO_QUORUM], 10);
     let mut alert = sender.state.alerts.alerts()[0].clone();
-    assert!(!is_obsolete(&alert, &sender.state));
+    let all = Obsolete { first_unsent: 0 };
+    assert!(!all.contains(&alert, &sender.state));
     sender.apply(Command::Drain { node: NodeId(1), drained: true });
-    assert!(is_obsolete(&alert, &sender.state));
+    for (attempt, may_have_arrived) in [(Attempt::Failed, false), (Attempt::Unanswered, true)] {
+        let mut obsolete = all;
+        assert_eq!(obsolete.handle_attempt(&alert, attempt, &sender.state), may_have_arrived);
+        assert_eq!(obsolete.contains(&alert, &sender.state), !may_have_arrived);
+    }
     Arc::make_mut(&mut alert).undelivered.clear();
-    assert!(!is_obsolete(&alert, &sender.state));
+    assert!(!all.contains(&alert, &sender.state));
+}
+
+#[test]
+fn only_the_first_delivery_of_an_alert_resolves_the_earlier_faults() {
+    let mut sender = Sender::new();
+    sender.sees(&[OUTAGE], 10);
+    sender.sees(&[], 5);
+    assert!(!sender.message(1).resolved.is_empty());
+    sender.tries(&mut Schedule::default(), &Channel::Mail, Attempt::Delivered, 10);
+    assert!(sender.message(1).resolved.is_empty());
 }
 
 #[test]
