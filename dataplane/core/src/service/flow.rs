@@ -66,9 +66,15 @@ impl Flow {
     }
 
     /// Whether the flow may belong to the real server at `address` of this service. An entry does not
-    /// show its firewall mark.
+    /// show its firewall mark. With persistence, a flow of a firewall mark keeps its own port.
     #[must_use]
-    pub fn is_of(&self, key: Key, port_set: Option<&PortSet>, address: SocketAddr) -> bool {
+    pub fn is_of(
+        &self,
+        key: Key,
+        port_set: Option<&PortSet>,
+        may_persist: bool,
+        address: SocketAddr,
+    ) -> bool {
         let matches = |wanted: SocketAddr, is: SocketAddr| {
             wanted.ip() == is.ip() && [0, is.port()].contains(&wanted.port())
         };
@@ -79,8 +85,8 @@ impl Flow {
                     && matches(address, self.translated)
             }
             (Key::Fwmark { .. }, ports) => {
-                // With persistence, such a flow keeps its port, whichever port the real server has.
-                address.ip() == self.translated.ip()
+                let port = if may_persist { 0 } else { address.port() };
+                matches((address.ip(), port).into(), self.translated)
                     && ports.is_none_or(|set| set.contains(self.protocol, self.destination))
             }
         }
@@ -159,8 +165,18 @@ mod tests {
         ]
         .map(|(destination, translated)| {
             let flow = flow(destination, translated, FlowState::Established);
-            flow.is_of(key, None, at("10.0.1.1:8080"))
+            flow.is_of(key, None, true, at("10.0.1.1:8080"))
         });
         assert_eq!(found, [true, false, false, false]);
+    }
+
+    #[test]
+    fn a_flow_of_a_firewall_mark_has_its_real_servers_port_unless_it_may_persist() {
+        let key = Key::Fwmark { mark: 1, family: Family::Inet };
+        let flow = flow("10.0.0.1:443", "10.0.1.1:443", FlowState::Established);
+        let servers = ["10.0.1.1:443", "10.0.1.1:0", "10.0.1.1:80", "10.0.1.2:443"];
+        let found = |may_persist| servers.map(|real| flow.is_of(key, None, may_persist, at(real)));
+        assert_eq!(found(false), [true, true, false, false]);
+        assert_eq!(found(true), [true, true, true, false]);
     }
 }

@@ -118,8 +118,9 @@ impl Removals {
             let Some(service) = table.get(&key) else { continue };
             let Some(server) = service.quiescent.get(&address) else { continue };
             let of_host = flows.get(&address.ip()).into_iter().flatten();
+            // A flow may date from a time when the service had persistence.
             let own = Vec::from_iter(
-                of_host.filter(|flow| flow.is_of(key, service.port_set.as_ref(), address)),
+                of_host.filter(|flow| flow.is_of(key, service.port_set.as_ref(), true, address)),
             );
             let has_client = own.iter().any(|flow| flow.waiting_client().is_some());
             let has_udp = own.iter().any(|flow| flow.protocol == Protocol::Udp);

@@ -67,12 +67,9 @@ impl ControlService {
             let read = move || {
                 let mut open = 0;
                 let read = table.read(Duration::MAX, |flow| {
-                    let is_own =
-                        keys.iter().any(|key| flow.is_of(*key, port_set.as_ref(), address));
-                    // With persistence, a flow of a firewall mark keeps its own port.
-                    let has_port =
-                        is_persistent || [0, flow.translated.port()].contains(&address.port());
-                    open += u64::from(is_own && has_port && flow.is_open_connection());
+                    let is_of =
+                        |key: &Key| flow.is_of(*key, port_set.as_ref(), is_persistent, address);
+                    open += u64::from(keys.iter().any(is_of) && flow.is_open_connection());
                     ControlFlow::Continue(())
                 });
                 read.map(|()| open)
