@@ -7,16 +7,12 @@ use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use leasehold_dataplane_core::handshakes::StuckHandshake;
-use leasehold_dataplane_core::service::{Flow, FlowState};
+use leasehold_dataplane_core::service::{Flow, FlowState, IPVS_ENTRIES_READ_MAX};
 use leasehold_ipvs::{Client, Connection, Kind, TcpState, connections};
 use leasehold_model::{Dataplane, Protocol};
 
 use crate::tickle::ClientConnection;
 use crate::{conntrack, ipvs};
-
-/// No larger table of IPVS is listed for tickles. On older kernels, the time to read the table grows
-/// with the square of its size.
-const IPVS_LISTED_MAX: u64 = 50_000;
 
 /// IPVS keeps an entry for 60 s after a SYN, so such an entry has had no packet for 2 s.
 const STUCK_EXPIRES_S: u32 = 58;
@@ -56,7 +52,7 @@ pub fn stuck_handshakes() -> Vec<StuckHandshake> {
 /// Why the clients of the VIPs were not listed.
 #[derive(Debug, thiserror::Error)]
 pub enum ListError {
-    #[error("the table of IPVS has more than {IPVS_LISTED_MAX} entries")]
+    #[error("the table of IPVS has more than {IPVS_ENTRIES_READ_MAX} entries")]
     TooLarge,
     #[error("the table of connections can't be read: {0}")]
     Unreadable(#[from] io::Error),
@@ -90,7 +86,7 @@ impl ConnectionTable {
         limit: usize,
         within: Duration,
     ) -> Result<Vec<ClientConnection>, ListError> {
-        let is_too_large = |entries| self == Self::Ipvs && entries > IPVS_LISTED_MAX;
+        let is_too_large = |entries| self == Self::Ipvs && entries > IPVS_ENTRIES_READ_MAX;
         if self == Self::Ipvs && ipvs_occupancy().is_some_and(|table| is_too_large(table.entries)) {
             return Err(ListError::TooLarge);
         }
@@ -124,7 +120,7 @@ impl ConnectionTable {
         let begun = Instant::now();
         let each = |flow| {
             if begun.elapsed() > within {
-                return Err(io::Error::new(io::ErrorKind::TimedOut, "the table is too large"));
+                return Err(io::ErrorKind::TimedOut.into());
             }
             Ok(each(flow))
         };

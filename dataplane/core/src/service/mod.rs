@@ -39,7 +39,7 @@ pub use packet_rules::PacketRules;
 pub use refusals::refusal_chains;
 pub use removals::{Expiry, Removals};
 pub use replies::ReplyMonitor;
-pub use sync::{Copies, LastSync, Sync, SyncPace, sync};
+pub use sync::{Copies, IPVS_ENTRIES_READ_MAX, LastSync, Sync, SyncPace, sync};
 pub use takeovers::Takeovers;
 
 /// The key by which the kernel identifies a service.

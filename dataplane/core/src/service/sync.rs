@@ -63,6 +63,10 @@ pub enum Copies {
     Incomplete,
 }
 
+/// Neither a handover nor the tickles read a larger table of IPVS. On older kernels, the time to read
+/// the table grows with the square of its size.
+pub const IPVS_ENTRIES_READ_MAX: u64 = 50_000;
+
 /// What a handover sends while the VIPs are down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LastSync {
@@ -79,7 +83,7 @@ impl LastSync {
     pub fn for_table_of(entries: u64) -> Self {
         match entries {
             ..=10_000 => Self::Table,
-            10_001..=50_000 => Self::BatchAndTable,
+            10_001..=IPVS_ENTRIES_READ_MAX => Self::BatchAndTable,
             _ => Self::Batch,
         }
     }
