@@ -16,8 +16,8 @@ pub struct NewServers {
     pub unserved: BTreeSet<ServerKey>,
     /// Those that are not. The director proposes this until the state agrees.
     pub served: BTreeSet<ServerKey>,
-    /// A first check is running. If it passes, the health does not change, so the caller must poll.
-    pub awaits_check: bool,
+    /// A first check is running. If it passes, the health does not change.
+    pub(super) awaits_check: bool,
 }
 
 impl NewServers {

@@ -13,7 +13,7 @@ use leasehold_model::{
 };
 use leasehold_raft_core::state::State;
 
-use super::Fact;
+use super::{Fact, NewServers};
 use crate::observability::real_servers::{UNPROVEN, is_unused};
 use crate::placement::timers::{AGREES_WITHIN, CHECKED_WITHIN};
 
@@ -81,11 +81,12 @@ impl RealServerSummary {
         fact
     }
 
-    /// When the summary changes although the health does not.
+    /// When the summary or `new` may change although the health does not.
     #[must_use]
-    pub fn poll_timeout(&self, now: BootNanos) -> Option<BootNanos> {
+    pub fn poll_timeout(&self, new: &NewServers, now: BootNanos) -> Option<BootNanos> {
         let all = self.confirmed_at.values().chain(self.recovered_at.values());
-        let poll = self.is_incomplete.then(|| now.after(FIRST_RESULTS_INTERVAL));
+        let poll =
+            (self.is_incomplete || new.awaits_check).then(|| now.after(FIRST_RESULTS_INTERVAL));
         all.copied().filter(|at| *at > now).chain(poll).min()
     }
 
@@ -273,7 +274,8 @@ mod tests {
             let now = BootNanos(seconds * 1_000_000_000);
             let fact = summary.handle_health((&state, &[].into()), health, |_| None, now);
             let Fact::RealServers { down, .. } = fact else { panic!("{fact:?}") };
-            let polls = summary.poll_timeout(now) == Some(now.after(FIRST_RESULTS_INTERVAL));
+            let polls = summary.poll_timeout(&NewServers::default(), now)
+                == Some(now.after(FIRST_RESULTS_INTERVAL));
             assert_eq!(polls, down.is_incomplete);
             down.is_incomplete
         };
@@ -311,7 +313,8 @@ mod tests {
             let now = BootNanos(seconds * 1_000_000_000);
             let fact = summary.handle_health((&state, &[].into()), health, |_| None, now);
             let Fact::RealServers { too_few, .. } = fact else { panic!("{fact:?}") };
-            let wake = summary.poll_timeout(now).map(|at| at.since(now).as_secs());
+            let wake =
+                summary.poll_timeout(&NewServers::default(), now).map(|at| at.since(now).as_secs());
             (too_few.get("web").map(|condition| condition.severity), wake)
         };
         assert_eq!(severity(all_down(&config), 100), (Some(Severity::Warning), Some(74)));

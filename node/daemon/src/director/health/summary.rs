@@ -18,8 +18,7 @@ use tokio::sync::watch;
 use crate::support::paced::Paced;
 use crate::support::wake;
 
-/// The interval of polls for the first result of a new virtual server, and of proposals.
-const NEW_SERVER_INTERVAL: Duration = Duration::from_millis(500);
+const PROPOSAL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Why each real server last failed a check. May include servers that are up again.
 /// Only a server's first reason wakes the readers: a check that cannot run changes no verdict.
@@ -61,8 +60,7 @@ pub(crate) async fn run(mut inputs: Inputs) {
         let why = |name: &RealName| inputs.reasons.borrow().get(name).cloned();
         let now = boot_now();
         inputs.report.send(summary.handle_health((state, &new.unserved), health, why, now));
-        let poll = new.awaits_check.then(|| now.after(NEW_SERVER_INTERVAL));
-        due = summary.poll_timeout(now).into_iter().chain(poll).min();
+        due = summary.poll_timeout(&new, now);
         // Changes during the pause go into the next report.
         tokio::time::sleep(REPORT_INTERVAL).await;
     }
@@ -82,7 +80,7 @@ pub(crate) async fn record_served(
         if let Err(error) = raft.propose(Command::Work(WorkChange::Served(servers))).await {
             tracing::debug!(%error, "a served virtual server is not recorded yet");
         }
-        tokio::time::sleep(NEW_SERVER_INTERVAL).await;
+        tokio::time::sleep(PROPOSAL_INTERVAL).await;
     }
 }
 
