@@ -150,7 +150,7 @@ fn takeover(count: usize) {
         clock.lap("open");
         kernel
             .announcer
-            .announce(bindings.iter().map(|vip| (&*vip.interface, vip.address)))
+            .announce(bindings.iter().map(|vip| (&*vip.interface, vip.address)), [])
             .await
             .unwrap();
         clock.lap("announce");

@@ -43,7 +43,8 @@ impl Announcer {
         Self { handle, idle_socket: Arc::default() }
     }
 
-    /// Announces each of `vips` once, on its interface.
+    /// Announces each of `vips` once, on its interface, and then each of `by_replies` by an ARP
+    /// reply. Only IPv4 on Ethernet has such replies.
     ///
     /// Skips interfaces that have no neighbours, or are neither Ethernet nor InfiniBand. Frames
     /// pass through the fence, so a VIP whose fence is closed is not announced.
@@ -53,50 +54,34 @@ impl Announcer {
     pub async fn announce<'a>(
         &self,
         vips: impl IntoIterator<Item = (&'a str, IpAddr)>,
+        by_replies: impl IntoIterator<Item = (&'a str, IpAddr)>,
     ) -> Result<(), DataplaneError> {
-        let frame = |wire: &Wire, address, is_router| match wire {
-            Wire::Ethernet(mac) => Some(announcement(address, *mac, is_router)),
-            Wire::Infiniband(port) => Some(port.announcement(address, is_router)),
-        };
-        self.announce_with(vips, frame).await
-    }
-
-    /// Like [`announce`](Self::announce), but by ARP replies. Only IPv4 on Ethernet has them.
-    ///
-    /// # Errors
-    /// If an announcement fails. The other interfaces are still tried.
-    pub async fn announce_by_replies<'a>(
-        &self,
-        vips: impl IntoIterator<Item = (&'a str, IpAddr)>,
-    ) -> Result<(), DataplaneError> {
-        let frame = |wire: &Wire, address, _| {
-            let (Wire::Ethernet(mac), IpAddr::V4(address)) = (wire, address) else { return None };
-            Some(Arp::gratuitous_reply_frame(address, *mac))
-        };
-        self.announce_with(vips, frame).await
-    }
-
-    async fn announce_with<'a>(
-        &self,
-        vips: impl IntoIterator<Item = (&'a str, IpAddr)>,
-        frame: fn(&Wire, IpAddr, bool) -> Option<Vec<u8>>,
-    ) -> Result<(), DataplaneError> {
-        let mut by_interface: BTreeMap<&str, Vec<IpAddr>> = BTreeMap::new();
-        for (interface, address) in vips {
-            by_interface.entry(interface).or_default().push(address);
+        let vips = vips.into_iter().map(|vip| (false, vip));
+        let mut bursts: BTreeMap<(bool, &str), Vec<IpAddr>> = BTreeMap::new();
+        for (is_reply, (interface, address)) in
+            vips.chain(by_replies.into_iter().map(|vip| (true, vip)))
+        {
+            bursts.entry((is_reply, interface)).or_default().push(address);
         }
-        if by_interface.is_empty() {
+        if bursts.is_empty() {
             return Ok(());
         }
         let wires: BTreeMap<_, _> =
             links::read(&self.handle).await?.iter().filter_map(wire).collect();
         let mut outcome = Ok(());
-        for (interface, addresses) in by_interface {
+        for ((is_reply, interface), addresses) in bursts {
             let Some((index, wire)) = wires.get(interface) else { continue };
             let interface = interface.to_owned();
             // Set the router flag as the kernel does in its solicited advertisements.
             let router = sysctl::is_ipv6_router(&interface);
-            let frames = addresses.iter().filter_map(|address| frame(wire, *address, router));
+            let frames = addresses.iter().filter_map(|&address| match (wire, is_reply, address) {
+                (Wire::Ethernet(mac), false, _) => Some(announcement(address, *mac, router)),
+                (Wire::Infiniband(port), false, _) => Some(port.announcement(address, router)),
+                (Wire::Ethernet(mac), true, IpAddr::V4(address)) => {
+                    Some(Arp::gratuitous_reply_frame(address, *mac))
+                }
+                (_, true, _) => None,
+            });
             match self.send(*index, frames).await {
                 Ok(0) => {}
                 Ok(unsent) => {

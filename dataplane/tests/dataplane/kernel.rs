@@ -42,7 +42,7 @@ fn a_group_is_taken_opened_announced_and_released() {
         }
         let unsent = kernel
             .announcer
-            .announce(bindings().iter().map(|vip| (&*vip.interface, vip.address)))
+            .announce(bindings().iter().map(|vip| (&*vip.interface, vip.address)), [])
             .await
             .unwrap_err();
         assert!(matches!(unsent, DataplaneError::Unsent { unsent: 2, wanted: 2, .. }), "{unsent}");
@@ -51,7 +51,7 @@ fn a_group_is_taken_opened_announced_and_released() {
         gate.open_each([(GROUP, ahead(LONG))]).unwrap();
         kernel
             .announcer
-            .announce(bindings().iter().map(|vip| (&*vip.interface, vip.address)))
+            .announce(bindings().iter().map(|vip| (&*vip.interface, vip.address)), [])
             .await
             .unwrap();
         for Zoned { address: vip, .. } in vips() {

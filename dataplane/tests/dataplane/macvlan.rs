@@ -54,7 +54,7 @@ fn a_vip_replies_from_the_virtual_mac_only_while_the_fence_is_open() {
         gate.open_each([(GROUP, ahead(LONG))]).unwrap();
         kernel
             .announcer
-            .announce(group.iter().map(|vip| (&*vip.interface, vip.address)))
+            .announce(group.iter().map(|vip| (&*vip.interface, vip.address)), [])
             .await
             .unwrap();
         for (vip, macvlan) in vips.into_iter().zip(&wanted) {

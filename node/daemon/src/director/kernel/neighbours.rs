@@ -118,9 +118,7 @@ impl KernelThread {
             let matching = due.iter().filter(move |due| due.is_arp_reply == is_arp_reply);
             matching.map(|due| (due.interface.as_str(), due.address))
         };
-        let announcer = &self.kernel.announcer;
-        let announced = announcer.announce(vips(false)).await;
-        if let Err(error) = announced.and(announcer.announce_by_replies(vips(true)).await) {
+        if let Err(error) = self.kernel.announcer.announce(vips(false), vips(true)).await {
             // Announcements are repeated anyway.
             tracing::warn!(%error, "could not announce VIPs to the network");
         }
