@@ -37,7 +37,7 @@ pub(crate) async fn run(
     mut changes: Paced<Arc<State>>,
     stopping: watch::Receiver<bool>,
 ) {
-    let AlertSender { view, delivery, .. } = &sender;
+    let AlertSender { view, delivery } = &sender;
     tokio::spawn(delivery.clone().keep_resolved());
     let loss = "an alert may be repeated or lost";
     let unrecorded = SavedFile::ALERTS.keep_saved(view.data_dir.clone(), loss);

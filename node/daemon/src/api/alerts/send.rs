@@ -1,7 +1,5 @@
 //! Sends a message to one channel, from this member or from another.
 
-use std::sync::Arc;
-
 use anyhow::{Context, anyhow, ensure};
 use futures::future::join_all;
 use leasehold_model::{Global, NodeId};
@@ -16,7 +14,6 @@ use tokio::time::timeout;
 use tonic::{Code, Response};
 
 use super::formats;
-use crate::api::peers::Peers;
 use crate::api::status::view::View;
 use crate::director::notify::Sink;
 use crate::member::delivery::{Delivery, Mail, PartlySent, Refused, Unanswered};
@@ -28,7 +25,6 @@ static STARTING: Semaphore = Semaphore::const_new(2);
 #[derive(Clone)]
 pub(crate) struct AlertSender {
     pub(crate) view: View,
-    pub(crate) peers: Arc<Peers>,
     pub(crate) delivery: Delivery,
 }
 
@@ -75,6 +71,7 @@ impl AlertSender {
                 json: serde_json::to_string(message)?,
             };
             let mut peer = self
+                .view
                 .peers
                 .connect(node, &member.address)
                 .await

@@ -20,7 +20,7 @@ use leasehold_proto::control::{
     SilenceRequest, StatusRequest, StatusResponse, SurveyRequest, SurveyResponse,
     TestAlertsRequest, TestAlertsResponse, WatchRequest,
 };
-use leasehold_raft::identity::{Caller, Identity};
+use leasehold_raft::identity::Caller;
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::State;
 use tonic::{Request, Response};
@@ -39,7 +39,6 @@ use crate::api::timing::ClusterTiming;
 pub(crate) struct ControlService {
     pub(crate) raft: RaftNode,
     pub(crate) view: View,
-    pub(crate) identity: Arc<Identity>,
     pub(crate) peers: Arc<Peers>,
     pub(crate) authors: Authors,
     pub(crate) watching: watch::Watchers,

@@ -123,7 +123,7 @@ impl Daemon {
         let (ending, ends) = watch::channel(false);
         let seats = Arc::new(Semaphore::new(MAX_WATCHERS));
         let peers = view.peers.clone();
-        let forwarder = Forwarder { raft: raft.clone(), view: view.clone(), peers: peers.clone() };
+        let forwarder = Forwarder { view: view.clone() };
         let timing = ClusterTiming {
             node: self.settings.node,
             name: self.settings.name.clone(),
@@ -147,13 +147,11 @@ impl Daemon {
             sources: dialer.sources.clone(),
             pace: self.pace.clone(),
         };
-        let delivery = self.delivery.clone();
         let control = ControlService {
             watching: Watchers { state: raft.state(), stopping: ends, permits: seats },
-            alerts: AlertSender { view: view.clone(), peers: peers.clone(), delivery },
+            alerts: AlertSender { view: view.clone(), delivery: self.delivery.clone() },
             raft: raft.clone(),
             view,
-            identity: dialer.identity.clone(),
             peers,
             authors: Authors::default(),
             forwarder,
@@ -174,22 +172,15 @@ impl Daemon {
         socket: UnixListener,
         operators: &Handle,
     ) -> Serving {
-        let Self { dialer, .. } = self;
         let raft = self.raft.clone();
+        let outages = self.outages.clone();
         let governor = self.governor.clone();
-        let identity = dialer.identity.clone();
         let services = Services {
-            state: raft.state(),
-            lease: LeaseService {
-                raft: raft.clone(),
-                governor,
-                voter,
-                outages: self.outages.clone(),
-            },
+            lease: LeaseService { raft: raft.clone(), governor, voter, outages },
             lists: self.list_receiver.clone(),
             admission: AdmissionService {
                 raft: raft.clone(),
-                dialer: dialer.clone(),
+                dialer: self.dialer.clone(),
                 settings: self.settings.clone(),
                 cluster_file: self.cluster_file.as_ref().map(|file| file.path.clone()),
                 refusals: RefusalLog::default(),
@@ -197,24 +188,18 @@ impl Daemon {
             },
             control: control.clone(),
             operators: operators.clone(),
-            raft: raft.clone(),
         };
-        let (stop, stopped) = watch::channel(false);
-        let wait = |mut stopped: watch::Receiver<bool>| async move {
+        let stop = watch::Sender::new(false);
+        let until_stop = || {
+            let mut stopped = stop.subscribe();
             // A dropped sender also means stop.
-            let _ = stopped.wait_for(|stop| *stop).await;
+            async move { drop(stopped.wait_for(|stop| *stop).await) }
         };
-        let peers_stop = wait(stopped.clone());
-        let local_stop = wait(stopped);
-        let health = {
-            let polled = raft.clone();
-            let paced = raft.clone();
-            standard_services::health(move || polled.has_leader(), move |span| paced.pause(span))
-        };
-        let local = operators.spawn(serve::local(socket, control, health.clone(), local_stop));
-        let peers = tokio::spawn(async move {
-            serve::peers(listeners, identity, services, health, peers_stop).await
-        });
+        let paced = raft.clone();
+        let health =
+            standard_services::health(move || raft.has_leader(), move |span| paced.pause(span));
+        let local = operators.spawn(serve::local(socket, control, health.clone(), until_stop()));
+        let peers = tokio::spawn(serve::peers(listeners, services, health, until_stop()));
         Serving { peers, local, stop, stopping: ending }
     }
 }

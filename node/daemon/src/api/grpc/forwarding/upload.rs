@@ -45,14 +45,14 @@ impl Forwarder {
         config: Option<&Config>,
         base: &State,
     ) -> Result<ApplyRequest, Status> {
-        let leadership = self.raft.leadership().borrow().clone();
+        let leadership = self.view.raft.leadership().borrow().clone();
         let mut upload_id = None;
         if let Some((node, address)) = leadership.leader.zip(leadership.leader_address)
             && let Some(config) = config.filter(|config| !is_small(config))
         {
             let changes = config.changes_since(&base.config);
             let upload = json(&Upload { base: base.revision, changes })?;
-            let uploaded = self.raft.upload(node, &address, upload).await;
+            let uploaded = self.view.raft.upload(node, &address, upload).await;
             upload_id = Some(uploaded.map_err(|status| {
                 let why = status.message();
                 no_leader(not_made(format!("the upload to the leader failed ({why})")))
@@ -76,7 +76,7 @@ impl Forwarder {
             config.iter_mut().for_each(|config| config.virtual_servers.normalize());
             return Ok(config);
         };
-        let json = self.raft.collect(upload_id).await?;
+        let json = self.view.raft.collect(upload_id).await?;
         let Upload { base, changes } = serde_json::from_slice(&json).map_err(invalid)?;
         rebuild(&self.view.state(), base, &changes).map(Some).ok_or_else(|| {
             Status::not_found(format!("revision {base} is not in the leader's history"))

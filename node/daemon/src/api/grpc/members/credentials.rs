@@ -37,7 +37,7 @@ impl ControlService {
             let why = format!("a token's lifetime must be 1 to {TOKEN_SECONDS_MAX} seconds");
             return Err(Status::invalid_argument(why));
         }
-        let token = Token::new(self.identity.ca_fingerprint());
+        let token = Token::new(self.view.identity.ca_fingerprint());
         let hash = token.secret_hash();
         let expires_unix_ms = unix_ms().saturating_add(request.ttl_seconds.saturating_mul(1000));
         if self.state().common_format() < CREDENTIALS {

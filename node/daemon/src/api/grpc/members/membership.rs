@@ -32,7 +32,7 @@ impl ControlService {
     ) -> Result<(), Status> {
         let witness = match caller {
             Some(Caller::Witness(node)) => *node,
-            _ if self.identity.rights() == NodeRights::Witness => self.raft.node(),
+            _ if self.view.identity.rights() == NodeRights::Witness => self.raft.node(),
             _ => return Ok(()),
         };
         let is_own = find_node(&self.state(), &request.node)? == witness;

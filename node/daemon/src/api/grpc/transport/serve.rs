@@ -9,9 +9,8 @@ use leasehold_proto::control::control_server::ControlServer;
 use leasehold_proto::peer::admission_server::AdmissionServer;
 use leasehold_proto::peer::lease_server::LeaseServer;
 use leasehold_proto::peer::tickles_server::TicklesServer;
-use leasehold_raft::identity::{Authenticator, Caller, Identity};
+use leasehold_raft::identity::{Authenticator, Caller};
 use leasehold_raft::network::server_builder;
-use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::State;
 use tokio::net::{TcpListener, UnixListener};
 use tokio::sync::{mpsc, watch};
@@ -29,6 +28,7 @@ use super::{revoked, standard_services};
 use crate::api::grpc::control::ControlService;
 use crate::api::grpc::members::admission::AdmissionService;
 use crate::api::limits::MESSAGE_LIMIT;
+use crate::api::status::view::View;
 use crate::director::tickles::exchange::ListReceiver;
 
 /// The size limit of a join request, which has only a token, a name, an address and a CSR.
@@ -38,14 +38,12 @@ pub(crate) const JOIN_LIMIT: usize = 16 * 1024;
 const STREAMS: u32 = 256;
 
 pub(crate) struct Services {
-    pub(crate) raft: RaftNode,
     pub(crate) lease: LeaseService,
     pub(crate) lists: ListReceiver,
     pub(crate) admission: AdmissionService,
     pub(crate) control: ControlService,
     /// The runtime for control API calls.
     pub(crate) operators: tokio::runtime::Handle,
-    pub(crate) state: watch::Receiver<Arc<State>>,
 }
 
 /// Wraps the authenticator `gate`. The wrapper also refuses revoked certificates, and marks an accepted
@@ -74,23 +72,19 @@ where
 /// fails the daemon's start.
 pub(crate) async fn peers(
     listeners: mpsc::Receiver<TcpListener>,
-    identity: Arc<Identity>,
     services: Services,
     health: HealthServer<impl Health>,
     stop: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
-    let state = services.state.clone();
+    let View { raft, identity, .. } = services.control.view.clone();
     let limiter = ConnectionLimiter::default();
-    tokio::spawn(revoked::disconnect(state.clone(), limiter.clone()));
+    tokio::spawn(revoked::disconnect(raft.state(), limiter.clone()));
+    let state = raft.state();
     let is_member = move |node| state.borrow().accepts(node);
-    let nodes = marking_authenticated(
-        &limiter,
-        services.state.clone(),
-        identity.require_node(is_member.clone()),
-    );
-    let anyone =
-        marking_authenticated(&limiter, services.state.clone(), identity.require_any(is_member));
-    let raft = services.raft.raft_service(Some(Arc::new(calling_node)));
+    let nodes =
+        marking_authenticated(&limiter, raft.state(), identity.require_node(is_member.clone()));
+    let anyone = marking_authenticated(&limiter, raft.state(), identity.require_any(is_member));
+    let consensus = raft.raft_service(Some(Arc::new(calling_node)));
     let lease = LeaseServer::new(services.lease).max_decoding_message_size(MESSAGE_LIMIT);
     let lists = TicklesServer::new(services.lists);
     let lists = OnRuntime { service: lists, runtime: services.operators.clone() };
@@ -100,7 +94,7 @@ pub(crate) async fn peers(
     let admission = AdmissionServer::new(services.admission).max_decoding_message_size(JOIN_LIMIT);
     server_builder()
         .max_concurrent_streams(Some(STREAMS))
-        .add_service(InterceptedService::new(raft, nodes.clone()))
+        .add_service(InterceptedService::new(consensus, nodes.clone()))
         .add_service(InterceptedService::new(lists, nodes.clone()))
         .add_service(InterceptedService::new(lease, nodes))
         .add_service(admission)
@@ -123,7 +117,7 @@ pub(crate) async fn local(
         .into_std()
         .and_then(UnixListener::from_std)
         .context("registering the control socket")?;
-    let identity = control.identity.clone();
+    let identity = control.view.identity.clone();
     let service = ControlServer::new(control).max_decoding_message_size(MESSAGE_LIMIT);
     let control = RoleCheck { service, own: identity.rights() };
     Server::builder()
