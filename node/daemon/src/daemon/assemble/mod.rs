@@ -97,17 +97,15 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     let data_dir = directory.path().to_owned();
     let store = directory.store();
     let directory = DataDir::new(directory);
-    start_membership(&raft, &settings, &dialer, operators);
-
+    let state = raft.state();
     let (orders, orders_reader) = mpsc::channel(ORDERS);
     let (list_receiver, received_lists) = ListReceiver::new(raft.state());
     let channels = Channels::default();
     let report = ReportSender::new(parts.first_report);
-    tokio::spawn(own_real_servers::record(raft.clone(), report.subscribe()));
     let daemon = Daemon {
         governor: governor::spawn(raft.clone(), channels.liveness.reader()),
         pin_dir: parts.fence.is_some().then(|| paths::pin_dir(&dialer.identity)),
-        pace: pace(&settings, raft.state()),
+        pace: Pace::new(&settings.name, move || state.borrow().config.clone()),
         channels,
         own_report: report.subscribe(),
         report: report.clone(),
@@ -125,10 +123,17 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         data_dir,
     };
     let Settings { node, incarnation, .. } = daemon.settings;
+    daemon.start_membership(operators);
     let outages = daemon.start_events(operators);
     daemon.start_probes(parts.holder_probe)?;
     disk_space::watch(&store, report.clone())?;
-    let guarded = daemon.guard_settings(parts.watchdog)?;
+    let guarded = guard::Settings {
+        data_dir: daemon.data_dir.clone(),
+        daemon: i32::try_from(std::process::id()).context("converting the process ID")?,
+        pin_dir: daemon.pin_dir.clone(),
+        watchdog: parts.watchdog,
+        hung_after: guard::hung_after(&timing),
+    };
     let (pipe, guard) = guard::pipe::spawn(node, &guarded)?;
     let (address, listeners) =
         address::spawn(directory.clone(), raft.clone(), dialer, parts.listeners, report.clone())?;
@@ -146,45 +151,21 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     let stopped = serving.stop.subscribe();
     let http =
         parts.http.map(|http| daemon.start_http(http, control, store, stopped)).transpose()?;
-    let recorder = daemon.recorder();
-    let orders = daemon.orders;
     Ok(Running {
         directory,
         node,
         incarnation,
         raft,
         report,
-        orders,
+        orders: daemon.orders.clone(),
         guard,
         lease,
         threads,
         serving,
         http,
-        recorder,
+        recorder: daemon.recorder(),
         outages,
     })
-}
-
-/// Starts the tasks that make this daemon a member.
-fn start_membership(
-    raft: &RaftNode,
-    settings: &Settings,
-    dialer: &Arc<Dialer>,
-    operators: &Handle,
-) {
-    tokio::spawn(membership::reconcile(raft.clone()));
-    tokio::spawn(introduction::run(raft.clone(), settings.clone(), settings.incarnation));
-    tokio::spawn(introduction::record_spare_addresses(raft.clone(), settings.clone()));
-    // Closing a packet socket blocks, so this stays off Raft's runtime.
-    operators.spawn(clones::exit_if_original_appears(
-        settings.clone(),
-        dialer.clone(),
-        raft.state(),
-    ));
-}
-
-fn pace(settings: &Settings, state: watch::Receiver<Arc<State>>) -> Pace {
-    Pace::new(&settings.name, move || state.borrow().config.clone())
 }
 
 /// The handles and channels that the daemon's threads share.
@@ -213,6 +194,19 @@ struct Daemon {
 }
 
 impl Daemon {
+    /// Starts the tasks that make this daemon a member.
+    fn start_membership(&self, operators: &Handle) {
+        let Self { raft, settings, dialer, .. } = self;
+        tokio::spawn(membership::reconcile(raft.clone()));
+        tokio::spawn(introduction::run(raft.clone(), settings.clone(), settings.incarnation));
+        tokio::spawn(introduction::record_spare_addresses(raft.clone(), settings.clone()));
+        tokio::spawn(own_real_servers::record(raft.clone(), self.report.subscribe()));
+        let search =
+            clones::exit_if_original_appears(settings.clone(), dialer.clone(), raft.state());
+        // Closing a packet socket blocks, so this stays off Raft's runtime.
+        operators.spawn(search);
+    }
+
     /// Starts the tasks that save what the next start needs before it has read the log.
     fn keep_directory_current(&self, directory: &DataDir) {
         let Self { raft, dialer, .. } = self;
@@ -222,16 +216,6 @@ impl Daemon {
         tokio::spawn(incarnation::exit_if_superseded(raft.state(), run, directory.clone()));
         tokio::spawn(certificate::renew_when_due(dialer.clone(), directory.clone(), raft.state()));
         tokio::spawn(timing::save_changes(directory.clone(), self.state.clone(), self.timing, run));
-    }
-
-    fn guard_settings(&self, watchdog: Option<PathBuf>) -> anyhow::Result<guard::Settings> {
-        Ok(guard::Settings {
-            data_dir: self.data_dir.clone(),
-            daemon: i32::try_from(std::process::id()).context("converting the process ID")?,
-            pin_dir: self.pin_dir.clone(),
-            watchdog,
-            hung_after: guard::hung_after(&self.timing),
-        })
     }
 
     /// Also starts the task that looks for forks, which shares the sockets.
