@@ -8,7 +8,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use leasehold_dataplane_core::plan::{
-    AddressOp, Binding, Bound, SourceTable, ahead_of_own, diff, in_any_zone, served_by_own,
+    AddressOp, Binding, Bound, SourceTable, ahead_of_own, diff, in_any_zone, is_link_local,
+    served_by_own,
 };
 use leasehold_model::Zoned;
 
@@ -233,7 +234,9 @@ impl Kernel {
     /// If the kernel cannot be queried.
     pub async fn read(&mut self) -> Result<Vec<Bound>, DataplaneError> {
         let mut all = self.addresses.read().await?;
-        let own = all.iter().filter(|bound| bound.own && is_reachable(&bound.address));
+        let own = all.iter().filter(|bound| {
+            bound.own && !bound.address.is_loopback() && !is_link_local(bound.address)
+        });
         self.own = own.clone().map(|bound| bound.address).collect();
         self.addressed = own.map(|bound| bound.interface.clone()).collect();
         all.iter_mut().for_each(|bound| bound.own &= self.fence.is_some());
@@ -331,15 +334,6 @@ fn promote_secondaries<'a>(addresses: impl Iterator<Item = (&'a IpAddr, &'a Stri
     // Collect first, so that one failure does not skip the remaining interfaces.
     let set: Vec<bool> = interfaces.into_iter().map(sysctl::promote_secondaries).collect();
     !set.contains(&false)
-}
-
-/// Whether the address is reachable from beyond its own link.
-fn is_reachable(address: &IpAddr) -> bool {
-    !address.is_loopback()
-        && match address {
-            IpAddr::V4(address) => !address.is_link_local(),
-            IpAddr::V6(address) => !address.is_unicast_link_local(),
-        }
 }
 
 /// Cleans up after a dead daemon: closes its fence, unbinds its VIPs, and removes its routes, rules

@@ -88,7 +88,8 @@ pub fn local_networks(vips: &[Binding], actual: &[Bound]) -> Vec<LocalNetwork> {
     homes.into_values().collect()
 }
 
-fn is_link_local(address: IpAddr) -> bool {
+#[must_use]
+pub fn is_link_local(address: IpAddr) -> bool {
     match address {
         IpAddr::V4(address) => address.is_link_local(),
         IpAddr::V6(address) => address.is_unicast_link_local(),

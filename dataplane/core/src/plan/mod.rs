@@ -21,7 +21,7 @@ pub use address::{
 };
 pub use announce::{Announced, Announcements};
 pub use lifetime::{Lifetime, Lifetimes, is_vip_lifetime, short_lifetime_s};
-pub use local_network::{LocalNetwork, local_networks};
+pub use local_network::{LocalNetwork, is_link_local, local_networks};
 pub use macvlan::Macvlan;
 pub use prefix_route::{PrefixRouteOp, PrefixRoutes, prefix_network};
 pub use route::{KernelRoute, KernelRule, Routing, RoutingOps, routing_diff};

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use leasehold_dataplane_core::plan::is_link_local;
 use leasehold_model::{Code, Condition, NodeId, Role, Severity};
 use leasehold_raft_core::state::{MigrationPhase, State};
 use serde::{Deserialize, Serialize};
@@ -197,20 +198,13 @@ pub(crate) fn add_unserved<'a>(
         bound.extend(all);
     }
     for (name, instance) in &state.config.instances {
-        let mut vips = instance.vips().filter(|vip| is_reported(vip.address)).peekable();
+        let mut vips = instance.vips().filter(|vip| !is_link_local(vip.address)).peekable();
         if vips.peek().is_some() && vips.all(|vip| !bound.contains(&vip.address)) {
             let condition =
                 Condition::new(Code::InstanceUnserved, "keepalived has it on no director")
                     .with_remedy("start keepalived, or run `leasehold migrate switch`");
             found.add(None, [name.as_str()], condition);
         }
-    }
-}
-
-fn is_reported(address: IpAddr) -> bool {
-    match address {
-        IpAddr::V4(address) => !address.is_link_local(),
-        IpAddr::V6(address) => !address.is_unicast_link_local(),
     }
 }
 
