@@ -22,6 +22,8 @@ pub use read::{Filter, known_events, unseen};
 pub use recorder::EventRecorder;
 pub use text::{DescribedEvent, Level, describe_event, describe_outage, time_of_day};
 
-fn ms(span: Duration) -> u64 {
+/// `span` in whole milliseconds.
+#[must_use]
+pub fn ms(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }

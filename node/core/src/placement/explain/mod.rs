@@ -4,7 +4,6 @@
 mod part;
 
 use std::fmt;
-use std::time::Duration;
 
 use leasehold_model::{BootNanos, GroupId, NodeId, Severity};
 use serde::Serialize;
@@ -14,6 +13,7 @@ use super::decide::{Awaited, Hindrance, Ruling, Stay};
 use super::forecast::{Course, FORECAST_ROUNDS, Forecast, ForetoldMove};
 use super::timers::{FAILBACK_ARMED_FOR, FAILBACK_WITHIN};
 use super::{Cause, Clients, Director, PlacementSlot, Placer};
+use crate::observability::events::ms;
 
 pub use part::Part;
 
@@ -275,10 +275,6 @@ fn when(course: &Course, first: &ForetoldMove) -> String {
             format!(" when its health checks match those of a serving director, or in {left}")
         }
     }
-}
-
-fn ms(span: Duration) -> u64 {
-    u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Formats a duration in a suitable unit, such as `40 ms` or `3 min`.

@@ -9,13 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::NodeId;
+use leasehold_node_core::observability::events::ms;
 use leasehold_node_core::observability::status::{HolderAnswer, VirtualServer};
 use leasehold_proto::control::StatusRequest;
 use leasehold_raft::state::State;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::view::{View, millis};
+use super::view::View;
 use crate::support::status::decode;
 
 /// A reader waits for a quarter of the ttl, which follows the network's delays, within these bounds.
@@ -58,7 +59,7 @@ pub(crate) struct HolderViews(BTreeMap<NodeId, Arc<Answer>>);
 impl HolderViews {
     pub(super) fn of(&self, holder: NodeId, server: &str) -> HolderAnswer<'_> {
         let fetched = self.0.get(&holder).and_then(|answer| {
-            let age_ms = millis(answer.received.elapsed());
+            let age_ms = ms(answer.received.elapsed());
             Some(HolderAnswer::Fetched { server: answer.by_name.get(server)?, age_ms })
         });
         fetched.unwrap_or(HolderAnswer::Missing)

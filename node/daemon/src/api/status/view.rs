@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::service::Health;
@@ -12,7 +11,7 @@ use leasehold_model::{Code, Down, GroupId, Instance, MemberReport, NodeId, Role,
 use leasehold_node_config::cluster_file::ArbiterSetting;
 use leasehold_node_core::lease::member::OpenLeases;
 use leasehold_node_core::lease::renewals::{Liveness, PathStatus};
-use leasehold_node_core::observability::events::{NoQuorum, Outbox};
+use leasehold_node_core::observability::events::{NoQuorum, Outbox, ms};
 use leasehold_node_core::observability::presence::Presence;
 use leasehold_node_core::observability::real_servers::DirectorReport;
 use leasehold_node_core::observability::status::{self, Membership, Priority};
@@ -81,11 +80,11 @@ impl View {
         let longer = state.retimed.and_then(|retimed| retimed.longer);
         status::Timing {
             auto: state.retimed.is_some_and(|retimed| retimed.auto),
-            longer_ttl_ms: longer.map(|longer| millis(longer.ttl)),
+            longer_ttl_ms: longer.map(|longer| ms(longer.ttl)),
             profile: timing.name().map(|profile| profile.to_string()),
-            renew_ms: millis(timing.renew_interval),
+            renew_ms: ms(timing.renew_interval),
             renews_with: if state.renews_with_voters() { "voters" } else { "leader" }.to_owned(),
-            ttl_ms: millis(timing.ttl),
+            ttl_ms: ms(timing.ttl),
         }
     }
 
@@ -160,7 +159,7 @@ impl View {
             id: state.cluster.clone(),
             leader: last_leader.clone().filter(|_| self.raft.has_leader()),
             last_leader,
-            leader_heard_ms_ago: self.raft.since_leader_contact().map(millis),
+            leader_heard_ms_ago: self.raft.since_leader_contact().map(ms),
             moving: outlook.map(|outlook| outlook.moving),
             no_quorum: presence.no_quorum.as_ref().map(|lost| status::NoQuorum {
                 committed: self.raft.known_committed(),
@@ -385,7 +384,7 @@ impl View {
                 let open = self.open.borrow();
                 let mine = open.get(&group).filter(|held| held.epoch == lease.epoch);
                 match mine.map(|held| held.until.since(boot_now())) {
-                    Some(left) if !left.is_zero() => ("held", Some(millis(left))),
+                    Some(left) if !left.is_zero() => ("held", Some(ms(left))),
                     Some(_) | None => ("waiting", Some(0)),
                 }
             }
@@ -453,8 +452,4 @@ fn by_reason(counts: &BTreeMap<Reason, u64>) -> BTreeMap<String, u64> {
     let mut named = BTreeMap::new();
     named.extend(counts.iter().map(|(reason, count)| (reason.name().to_owned(), *count)));
     named
-}
-
-pub(super) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
