@@ -15,7 +15,7 @@ const TEXT_BYTES: usize = 3600;
 pub type Labels = BTreeMap<String, String>;
 
 /// Members send this to each other as JSON.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message {
     pub cluster: String,
     /// The member whose finding this is.
@@ -101,21 +101,15 @@ impl Message {
 
     #[must_use]
     pub fn test(cluster: &str, site: &str, node: &str, unix_ms: u64) -> Self {
-        let (resolved, effect, also_firing, progress) = Default::default();
         Self {
             cluster: cluster.to_owned(),
             node: node.to_owned(),
             unix_ms,
-            verdict: None,
-            is_own_view: false,
             summary: format!("alerts from {node} arrive here"),
             text: format!("Somebody ran `leasehold alert test` in the cluster {site}."),
             firing: Some(labels("LeaseholdTest", "info", cluster, Some(node))),
             site: site.to_owned(),
-            resolved,
-            effect,
-            also_firing,
-            progress,
+            ..Self::default()
         }
     }
 
