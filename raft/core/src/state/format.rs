@@ -4,14 +4,9 @@
 //! So each daemon announces at startup the latest format that it reads. An entry is proposed only
 //! once all members read its format.
 
-use leasehold_model::Config;
-
 use super::client_checks::has_unproven;
 use super::common_results::has_other_items;
-use super::config_format::{
-    format_of, format_of_change, global_needs_format_10, global_needs_format_11, has_shared,
-    need_format_8, need_format_12, needs_format_9,
-};
+use super::config_format::{format_of_all, format_of_change};
 use super::{Command, Event, EventKind, JournalRecord, Member, State};
 use crate::lease::Timing;
 
@@ -41,10 +36,6 @@ use crate::lease::Timing;
 /// 12. a virtual server's `check` and `end_connections`, and `expire_nodest_conn`.
 pub const FORMAT: u8 = 12;
 
-/// The first format with a virtual server's `check` and `end_connections`, and with
-/// `expire_nodest_conn`.
-pub(super) const POOL_CHECKS: u8 = 12;
-
 /// The first format with [`EventKind::NotifyFailed`].
 pub const NOTIFY_FAILURES: u8 = 11;
 
@@ -54,8 +45,7 @@ pub const LEFT_VIPS: u8 = 11;
 /// The first format with [`Command::Work`].
 pub const UNFINISHED_WORK: u8 = 11;
 
-/// The first format with `cluster_name`, `tickle` and `long_vip_lifetime`, and with the subject of
-/// an [`Alert`](super::Alert).
+/// The first format with the subject of an [`Alert`](super::Alert).
 pub const SUBJECTS: u8 = 11;
 
 /// The first format with the common results of endpoints, processes and files.
@@ -70,7 +60,7 @@ pub(super) const WITHDRAWALS: u8 = 11;
 /// The first format in which a fork closes only what is contested.
 pub const VERDICTS: u8 = 10;
 
-/// The first format with [`Command::Alert`] and the settings of alerts.
+/// The first format with [`Command::Alert`].
 pub const ALERTS: u8 = 10;
 
 /// The first format with [`Command::ClientRecords`].
@@ -105,9 +95,6 @@ const TIMING: u8 = 5;
 
 /// The first format in which members add to the journal.
 const EVENTS: u8 = 4;
-
-/// The first format with shared instances.
-pub(super) const SHARED: u8 = 4;
 
 /// The first format in which a revision is stored as its changes.
 pub const CHANGES: u8 = 3;
@@ -184,7 +171,7 @@ impl Command {
             Self::Revise(part) => part.changes.iter().map(format_of_change).fold(CHANGES, u8::max),
             Self::Discard => CHANGES,
             Self::Leases { .. } | Self::Address { .. } | Self::Unpin { .. } => 2,
-            Self::Apply { config, .. } => format_of(config),
+            Self::Apply { config, .. } => format_of_all([&**config], FIRST),
             Self::Found { .. }
             | Self::Grant { .. }
             | Self::Release { .. }
@@ -211,7 +198,7 @@ fn format_of_wrapper(wrapper: &Command, own: u8) -> u8 {
         match command {
             Command::Transaction(all) => commands.extend(all),
             Command::Unconfirmed { change, .. } => commands.push(change),
-            Command::Apply { config, .. } => formats.push(format_of(config)),
+            Command::Apply { config, .. } => formats.push(format_of_all([&**config], FIRST)),
             Command::Revise(part) => formats.extend(part.changes.iter().map(format_of_change)),
             _ => {}
         }
@@ -270,82 +257,33 @@ impl State {
     /// The earliest format that holds this state.
     #[must_use]
     pub fn format(&self) -> u8 {
+        let has_notify_failure = self.journal.events().any(|event| is_notify_failure(event));
+        let is_verified = self.migration.as_ref().is_some_and(|own| own.has_verification());
+        let parts = [
+            (NOTIFY_FAILURES, has_notify_failure),
+            (super::VERIFIED_SWITCH, is_verified),
+            (UNFINISHED_WORK, !self.unfinished.is_empty()),
+            (LEFT_VIPS, !self.left_vips.is_empty()),
+            (ITEM_RESULTS, has_other_items(&self.common_results)),
+            (UNPROVEN_DIRECTORS, has_unproven(&self.client_records)),
+            (VERDICTS, self.forks.is_some() || self.predecessors().nth(1).is_some()),
+            (SPARE_VOTE, self.spare_vote.is_some()),
+            (MIGRATION, self.migration.is_some()),
+            (CLIENT_RECORDS, !self.client_records.is_empty()),
+            (ALERTS, !self.alerts.is_empty()),
+            (SAFE_CHANGES, self.unconfirmed.is_some()),
+            (LINEAGE, self.knows_forks() || self.auto_quorum),
+            (LINEAGE, self.pause.is_some() || !self.common_results.is_empty()),
+            (CREDENTIALS, self.clients.is_some() || !self.own_real_servers.is_empty()),
+            (DYNAMIC_QUORUM, self.dynamic_quorum || !self.stopped.is_empty()),
+            (VOTER_RENEWALS, self.renews_with_voters() || !self.spare_addresses.is_empty()),
+            (TIMING, self.retimed.is_some()),
+            (CHANGES, self.draft.is_some() || self.history.is_shared()),
+        ];
+        let used = parts.into_iter().filter_map(|(format, is_used)| is_used.then_some(format));
         let draft = self.draft.iter().map(|draft| &*draft.config);
-        let documents: Vec<_> =
-            self.history.documents().chain(draft).chain([&*self.config]).collect();
-        if need_format_12(&documents) {
-            return POOL_CHECKS;
-        }
-        if documents.iter().any(|config| global_needs_format_11(&config.global)) {
-            return SUBJECTS;
-        }
-        if self.journal.events().any(|event| is_notify_failure(event)) {
-            return NOTIFY_FAILURES;
-        }
-        if self.migration.as_ref().is_some_and(|migration| migration.has_verification()) {
-            return super::VERIFIED_SWITCH;
-        }
-        if !self.unfinished.is_empty() {
-            return UNFINISHED_WORK;
-        }
-        if !self.left_vips.is_empty() {
-            return LEFT_VIPS;
-        }
-        if has_other_items(&self.common_results) {
-            return ITEM_RESULTS;
-        }
-        if has_unproven(&self.client_records) {
-            return UNPROVEN_DIRECTORS;
-        }
-        self.format_up_to_10(documents)
-    }
-
-    fn format_up_to_10(&self, documents: Vec<&Config>) -> u8 {
-        if self.forks.is_some() || self.predecessors().nth(1).is_some() {
-            return VERDICTS;
-        }
-        if self.spare_vote.is_some() {
-            return SPARE_VOTE;
-        }
-        if self.migration.is_some() {
-            return MIGRATION;
-        }
-        if !self.client_records.is_empty() {
-            return CLIENT_RECORDS;
-        }
-        if !self.alerts.is_empty()
-            || documents.iter().any(|config| global_needs_format_10(&config.global))
-        {
-            return ALERTS;
-        }
-        if self.unconfirmed.is_some() {
-            return SAFE_CHANGES;
-        }
-        if self.knows_forks()
-            || self.pause.is_some()
-            || !self.common_results.is_empty()
-            || self.auto_quorum
-            || documents.iter().copied().any(needs_format_9)
-        {
-            return LINEAGE;
-        }
-        if self.clients.is_some() || !self.own_real_servers.is_empty() || need_format_8(&documents)
-        {
-            return CREDENTIALS;
-        }
-        if self.dynamic_quorum || !self.stopped.is_empty() {
-            return DYNAMIC_QUORUM;
-        }
-        if self.renews_with_voters() || !self.spare_addresses.is_empty() {
-            return VOTER_RENEWALS;
-        }
-        if self.retimed.is_some() {
-            return TIMING;
-        }
-        if self.draft.is_some() || self.history.is_shared() {
-            return if documents.into_iter().any(has_shared) { SHARED } else { CHANGES };
-        }
-        documents.into_iter().map(format_of).fold(FIRST, u8::max)
+        let documents = self.history.documents().chain(draft).chain([&*self.config]);
+        format_of_all(documents, used.fold(FIRST, u8::max))
     }
 
     fn knows_forks(&self) -> bool {
