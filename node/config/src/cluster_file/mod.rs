@@ -134,10 +134,11 @@ pub fn split(text: &str) -> (String, String) {
     let mut is_in_section = false;
     let mut has_seen_header = false;
     for line in text.split_inclusive('\n') {
-        let header = line.trim_start().strip_prefix('[');
+        let words = line.trim_start_matches('\u{feff}');
+        let header = words.trim_start().strip_prefix('[');
         has_seen_header |= header.is_some();
         // Before the first header, each line has its whole key, as in `cluster.profile = ...`.
-        if let Some(key) = header.or((!has_seen_header).then_some(line)) {
+        if let Some(key) = header.or((!has_seen_header).then_some(words)) {
             is_in_section = key.split([']', '.', '=']).next().map(str::trim) == Some("cluster");
         }
         let (own, other) = match is_in_section {
@@ -230,6 +231,15 @@ mod tests {
         let all = ["192.0.2.1:7400", "[2001:db8::1]:7400", "[2001:db8::2]:7400", "w:7401"];
         assert_eq!(read(text), Ok(all.map(str::to_owned).to_vec()));
         assert_eq!(split(text).1, "\n\n[instance.x]\n\n\n\n");
+    }
+
+    #[test]
+    fn a_byte_order_mark_may_come_directly_before_the_section() {
+        for start in ["[cluster]\ndirectors.a = 'h'", "cluster.directors.a = 'h'"] {
+            let text = format!("\u{feff}{start}\n[global]\n");
+            assert_eq!(read(&text), Ok(vec!["h:7400".to_owned()]));
+            assert_eq!(split(&text).1.trim(), "[global]");
+        }
     }
 
     #[test]
