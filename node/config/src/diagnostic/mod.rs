@@ -86,13 +86,9 @@ impl Diagnostic {
 
     fn marked_in(&self, line: Option<&str>) -> String {
         let line = line.filter(|line| line.len() <= MAX_MARKED_LINE && !may_hold_secret(line));
-        let plain = self.to_string();
         let excerpt = self.place.as_ref().and_then(|place| place.excerpt(line?));
-        let Some(excerpt) = excerpt else { return plain };
-        match plain.split_once("\n  hint: ") {
-            Some((what, hint)) => format!("{what}\n{excerpt}\n  hint: {hint}"),
-            None => format!("{plain}\n{excerpt}"),
-        }
+        let Some(excerpt) = excerpt else { return self.to_string() };
+        Self { message: format!("{}\n{excerpt}", self.message), ..self.clone() }.to_string()
     }
 
     #[must_use]

@@ -30,8 +30,8 @@ use leasehold_model::Config;
 use crate::diagnostic::{Diagnostic, Place, Places};
 
 pub(crate) use check::{
-    Finding, Syntax, findings, is_within_service_limits, located_nftables_errors, rebalanced,
-    service_matches,
+    Cause, Finding, Syntax, findings, is_within_service_limits, located_nftables_errors,
+    rebalanced, service_matches,
 };
 pub use check::{
     MAX_DESTINATIONS, MAX_INSTANCES, MAX_RANGE, MAX_SERVICES, MAX_VIPS, check_backend,

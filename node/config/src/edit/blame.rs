@@ -6,7 +6,7 @@ use super::put::Op;
 use super::render::Rendered;
 use super::{Edit, Refused};
 use crate::diagnostic::Severity;
-use crate::document::{self, Finding, Reading};
+use crate::document::{self, Cause, Finding, Reading};
 
 pub(super) struct EditValidator<'a> {
     pub(super) edit: &'a Edit,
@@ -45,6 +45,14 @@ impl EditValidator<'_> {
         for finding in document::findings(now) {
             let severity = finding.severity;
             if severity == Severity::Warning && known.contains(&named(finding.clone(), now)) {
+                continue;
+            }
+            // A new script or endpoint is always unused, so say how to use it.
+            if let (Some(Cause::Unused), [key, name]) = (&finding.cause, path)
+                && finding.path == path
+            {
+                let track = format!("leasehold instance set INSTANCE track_{key}+={name}");
+                report(severity, format!("nothing tracks {name} yet; run `{track}`"));
                 continue;
             }
             let finding = blame_edited(path, finding);
@@ -121,9 +129,10 @@ impl EditValidator<'_> {
 fn blame_edited(edited: &[String], mut finding: Finding) -> Finding {
     if let ([section, name], [same, other, _]) = (edited, finding.path.as_mut_slice())
         && section == same
-        && let Some(what) = finding.message.strip_prefix(&format!("{name} has "))
+        && let Some(Cause::Clash { first, what }) = &finding.cause
+        && first == name
     {
-        finding.message = format!("{other} has {what}");
+        finding.message = format!("{other} has {what} already");
         other.clone_from(name);
     }
     finding

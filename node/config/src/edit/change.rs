@@ -252,15 +252,7 @@ fn change_section(
         infer_interface(&mut tree);
     }
     let done = format!("{name} is {done}");
-    let mut edited = edit.read(config, Part::Section(section, name), &tree, done)?;
-    // A new script or endpoint is always unused, so say how to use it.
-    let unused = edited.warnings.iter_mut().find(|line| line.ends_with("nothing tracks it"));
-    if let Some(warning) = unused.filter(|_| section != Section::Instance) {
-        *warning = format!(
-            "nothing tracks {name} yet; run `leasehold instance set INSTANCE track_{key}+={name}`"
-        );
-    }
-    Ok(edited)
+    edit.read(config, Part::Section(section, name), &tree, done)
 }
 
 pub(super) fn section_tree(config: &Config, section: Section, name: &str) -> Result<Node, Refused> {

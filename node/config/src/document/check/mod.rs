@@ -65,6 +65,16 @@ pub(crate) struct Finding {
     pub(crate) path: Path,
     pub(crate) message: String,
     pub(crate) hint: Option<String>,
+    pub(crate) cause: Option<Cause>,
+}
+
+/// What the editing commands must know of a finding, because they word it differently.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Cause {
+    /// Nothing tracks the item.
+    Unused,
+    /// The instance `first` has `what` already.
+    Clash { first: String, what: String },
 }
 
 impl Finding {
@@ -87,7 +97,7 @@ impl Finding {
     }
 
     pub(super) fn locate(self, places: &Places) -> Diagnostic {
-        let Self { severity, path, message, hint } = self;
+        let Self { severity, path, message, hint, .. } = self;
         let place = places.of(&path);
         let message = match &place {
             None if !path.is_empty() => {
@@ -229,7 +239,7 @@ impl Check {
         }
     }
 
-    fn report(&mut self, severity: Severity, message: String, hint: &str) {
+    fn report(&mut self, severity: Severity, message: String, hint: &str, cause: Option<Cause>) {
         let count = match severity {
             Severity::Error => &mut self.errors,
             Severity::Warning => &mut self.warnings,
@@ -241,15 +251,21 @@ impl Check {
         let over = *count > MAX_DIAGNOSTICS;
         let message = if over { too_many_message(severity) } else { message };
         let hint = (!hint.is_empty() && !over).then(|| hint.to_owned());
-        self.findings.push(Finding { severity, path: self.path.clone(), message, hint });
+        self.findings.push(Finding { severity, path: self.path.clone(), message, hint, cause });
     }
 
     fn error(&mut self, message: impl Into<String>, hint: &str) {
-        self.report(Severity::Error, message.into(), hint);
+        self.report(Severity::Error, message.into(), hint, None);
     }
 
     fn warn(&mut self, message: impl Into<String>, hint: &str) {
-        self.report(Severity::Warning, message.into(), hint);
+        self.report(Severity::Warning, message.into(), hint, None);
+    }
+
+    fn clash(&mut self, first: &str, what: String, hint: &str) {
+        let message = format!("{first} has {what} already");
+        let cause = Cause::Clash { first: first.to_owned(), what };
+        self.report(Severity::Error, message, hint, Some(cause));
     }
 
     fn error_at(&mut self, key: &str, message: impl Into<String>, hint: &str) {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{Config, Notify, TrackFile, TrackProcess, TrackScript, Tracking};
 
-use super::Check;
+use super::{Cause, Check, Severity};
 use crate::diagnostic::join_names;
 use crate::document::tracks::Tracked;
 use crate::words;
@@ -178,7 +178,8 @@ impl Check {
 
     fn unused(&mut self, used: &BTreeSet<&str>, name: &str) {
         if !used.contains(name) {
-            self.warn(format!("{name} is unused: nothing tracks it"), "");
+            let message = format!("{name} is unused: nothing tracks it");
+            self.report(Severity::Warning, message, "", Some(Cause::Unused));
         }
     }
 

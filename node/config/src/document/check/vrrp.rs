@@ -274,8 +274,9 @@ impl Check {
             });
             if let Some((wire, first)) = clash {
                 self.at_path(&[name, "virtual_router_id"], |check| {
-                    check.error(
-                        format!("{first} has virtual_router_id {vrid} on {wire} already"),
+                    check.clash(
+                        first,
+                        format!("virtual_router_id {vrid} on {wire}"),
                         "choose another virtual_router_id; two instances can share one only if \
                          they differ in interface, address family or multicast group",
                     );
@@ -292,9 +293,9 @@ impl Check {
             let interface = vmac.name.clone().unwrap_or_else(|| instance.default_vmac_name());
             if let Some(first) = seen.insert(interface.clone(), name) {
                 self.at_path(&[name, "use_vmac"], |check| {
-                    let message = format!("{first} has a macvlan called {interface} already");
-                    check.error(
-                        message,
+                    check.clash(
+                        first,
+                        format!("a macvlan called {interface}"),
                         check.by_syntax(
                             "choose another name: use_vmac = { name = \"NAME\" }",
                             "choose another name: use_vmac NAME",
