@@ -2,6 +2,7 @@
 
 pub use leasehold_model as model;
 
+pub mod refusal;
 mod secret;
 
 /// The protocol between members, over mutual TLS.

@@ -6,11 +6,10 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
-use leasehold_daemon::api::grpc::backends::BEYOND_NFTABLES;
 use leasehold_daemon::member::cluster_file::{ClusterFile, parse_document};
 use leasehold_daemon::member::refused_file::RefusedFile;
 use leasehold_daemon::support::out;
-use leasehold_model::Config;
+use leasehold_model::{Config, RefusalCode};
 use leasehold_node_config::cluster_file::{check_together, split};
 use leasehold_node_config::{Diagnostic, document, keepalived, text};
 use leasehold_node_core::changes::plan::slow_check_hint;
@@ -21,7 +20,7 @@ use super::cluster_file;
 use super::export_source;
 use super::revisions;
 use crate::args::{Apply, Export, Import, Output};
-use crate::support::client::Target;
+use crate::support::client::{Target, refusal_of};
 use crate::support::include::Disk;
 use crate::support::keep_serving;
 use crate::support::progress::with_replication_progress;
@@ -144,14 +143,17 @@ pub(crate) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
     let answer = answer.or_else(|error| {
         // The daemon never sees the file, so its errors have no line numbers. Repeat the daemon's
         // nftables check here to get the line numbers.
+        if refusal_of(&error) != Some(RefusalCode::NeedsIpvs) {
+            return Err(error);
+        }
         let refusal = error.to_string();
-        let Some((director, _)) = refusal.split_once(BEYOND_NFTABLES) else { return Err(error) };
+        let heading = refusal.lines().next().unwrap_or_default();
         let all = match is_keepalived {
             true => keepalived::nftables_errors(&file.sources(), &Disk),
             false => document::nftables_errors(name, text),
         };
         let lines = with_source_lines(&Vec::from_iter(&all), &[(name, text)]);
-        bail!("{director}{BEYOND_NFTABLES}\n{}", lines.join("\n"))
+        bail!("{heading}\n{}", lines.join("\n"))
     })?;
     if !args.json && !answer.summary.is_empty() && config.is_some_and(|config| !is_small(&config)) {
         out::note(&answer.summary);
@@ -171,12 +173,10 @@ fn apply_imported(
     config: &Config,
     attempt: impl Fn(&Config) -> anyhow::Result<ApplyResponse>,
 ) -> anyhow::Result<ApplyResponse> {
-    /// What such a member says itself, and what a newer leader says of it.
-    const REFUSALS: [&str; 2] = ["unknown field `rebalance`", "runs an earlier version"];
     attempt(config).or_else(|error| {
         let mut plain = config.clone();
         plain.instances.values_mut().for_each(|instance| instance.rebalance = true);
-        if plain == *config || !REFUSALS.iter().any(|text| error.to_string().contains(text)) {
+        if plain == *config || refusal_of(&error) != Some(RefusalCode::OlderMember) {
             return Err(error);
         }
         let answer = attempt(&plain)?;

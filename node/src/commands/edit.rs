@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::bail;
-use leasehold_daemon::api::grpc::edit::{UNKNOWN_COMMAND, apply_edit, parse_edit, with_summary};
+use leasehold_daemon::api::grpc::edit::{apply_edit, parse_edit, with_summary};
 use leasehold_daemon::support::out;
-use leasehold_model::Config;
+use leasehold_model::{Config, RefusalCode};
 use leasehold_node_config::edit::{Argument, Noun, list};
 use leasehold_node_config::servers;
 use leasehold_proto::control::{ApplyRequest, ApplyResponse, EditRequest, edit_request};
@@ -16,7 +16,7 @@ use tonic::Code;
 use super::config;
 use crate::args::edit_args::{EditArgs, Kind, exit_with_usage_error};
 use crate::args::{Endpoint, Global, Instance, Safeguards, Script, Vs};
-use crate::support::client::{CallError, Target, code_of};
+use crate::support::client::{CallError, Target, code_of, refusal_of};
 use crate::support::keep_serving::{self, Try, as_preflight, refusal_of_command, try_first};
 
 /// The maximum number of attempts when concurrent edits conflict. In each round, one of the writers
@@ -185,7 +185,7 @@ fn print_outcome(answer: &ApplyResponse, dry_run: bool, json: bool) -> anyhow::R
 fn send(target: &Target, request: &EditRequest) -> anyhow::Result<ApplyResponse> {
     let editing = target.revising(request.dry_run);
     let answer = match editing.ask(async |mut client| client.edit(request.clone()).await) {
-        Err(error) if is_too_old(&error) => {
+        Err(error) if refusal_of(&error) == Some(RefusalCode::UnknownCall) => {
             return edit_locally(target, request, |config, apply| {
                 config::submit(target, config, apply)
             });
@@ -193,11 +193,6 @@ fn send(target: &Target, request: &EditRequest) -> anyhow::Result<ApplyResponse>
         answer => answer,
     };
     answer.map_err(print_all_but_last)
-}
-
-/// Whether the leader lacks the `Edit` call, or this editing command.
-fn is_too_old(error: &anyhow::Error) -> bool {
-    code_of(error) == Some(Code::Unimplemented) || error.to_string().starts_with(UNKNOWN_COMMAND)
 }
 
 /// Fetches the configuration, edits it here, and gives the result to `submit`. This serves the

@@ -6,10 +6,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail, ensure};
 use leasehold_daemon::member::cluster_file::ClusterFile;
 use leasehold_daemon::support::out;
+use leasehold_model::phrases::IMPORT_MESSAGE;
 use leasehold_model::{Config, Role};
 use leasehold_node_config::keepalived;
 use leasehold_node_core::changes::migration::{
-    IMPORT_MESSAGE, Phase, RehearsedGroup, Report, SWITCH_FAILED, VERIFICATION_MAX, WAY_BACK,
+    Phase, RehearsedGroup, Report, SWITCH_FAILED, VERIFICATION_MAX, WAY_BACK,
 };
 use leasehold_node_core::placement::timers::{
     SWITCH_BY_HAND_WITHIN, SWITCH_WITHIN, SYSTEMCTL_WITHIN,

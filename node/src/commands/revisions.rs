@@ -7,6 +7,7 @@ use anyhow::bail;
 use clap::Args;
 use leasehold_daemon::support::out;
 use leasehold_daemon::support::utc::utc;
+use leasehold_model::phrases::is_rollback;
 use leasehold_proto::control::watch_response::What;
 use leasehold_proto::control::{
     self, ApplyRequest, ApplyResponse, Changed, ConfirmRequest, ExportResponse, HistoryRequest,
@@ -186,7 +187,8 @@ pub(crate) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
             let request = HistoryRequest { local: false, limit: 2 };
             let history = target.ask(async |mut client| client.history(request).await)?;
             let (current, previous) = current_and_previous(&history.revisions)?;
-            if args.if_revision.is_none() && !dry_run && is_rollback(&history.revisions[0]) {
+            if args.if_revision.is_none() && !dry_run && is_rollback(&history.revisions[0].message)
+            {
                 keep_serving::ask_yes(&format!(
                     "Revision {current} is itself a rollback, so this would bring revision {previous} \
                      back; `leasehold history` lists the earlier ones.\nGo on?"
@@ -246,15 +248,6 @@ pub(crate) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
     }
     keep_serving::note_deadline(confirm_within, &answer, dry_run);
     Ok(())
-}
-
-/// The revision before a rollback is the bad one. Only its message marks a revision as a rollback.
-fn is_rollback(revision: &control::Revision) -> bool {
-    revision
-        .message
-        .split([' ', ':'])
-        .next()
-        .is_some_and(|word| word.eq_ignore_ascii_case("rollback"))
 }
 
 /// The numbers of the first two revisions of `history`, which is ordered newest first.
@@ -389,16 +382,6 @@ mod tests {
         let global = changed::Item { kind: "global".to_owned(), ..item(0) };
         let global = changed::Item { name: String::new(), ..global };
         assert_eq!(summary(&Changed { items: vec![global] }), "~global");
-    }
-
-    #[test]
-    fn a_rollback_is_not_undone_without_a_number() {
-        for message in
-            ["rollback to revision 5", "rollback: revision 9 was not confirmed within 1m"]
-        {
-            assert!(is_rollback(&revision(17, message)));
-        }
-        assert!(!is_rollback(&revision(17, "reload on ds1")));
     }
 
     #[test]

@@ -2,16 +2,16 @@
 
 use anyhow::bail;
 use leasehold_daemon::support::out;
+use leasehold_model::RefusalCode;
 use leasehold_proto::control::override_real_server_request::Word;
 use leasehold_proto::control::{CountConnectionsRequest, OverrideRealServerRequest};
-use tonic::Code;
 
 use super::edit;
 use super::members;
 use super::rs_wait::wait_until_drained;
 use super::show;
 use crate::args::{OverrideOptions, Rs, edit_args};
-use crate::support::client::{Target, code_of};
+use crate::support::client::{Target, refusal_of};
 use crate::support::keep_serving::{ask_about, can_ask, refusal_of_command};
 
 pub(crate) fn rs(target: &Target, command: &Rs) -> anyhow::Result<()> {
@@ -64,13 +64,8 @@ fn set_override(
         }) else {
             return Ok(());
         };
-        let is_outage = code_of(&error) == Some(Code::FailedPrecondition)
-            && error.to_string().contains("would go down");
-        // An earlier version lets only administrators make a call that it does not know. The plain
-        // call needs the same rights, and so repeats any real refusal.
-        let is_too_old = code_of(&error) == Some(Code::Unimplemented)
-            || (code_of(&error) == Some(Code::PermissionDenied)
-                && error.to_string().contains("needs administer"));
+        let is_outage = refusal_of(&error) == Some(RefusalCode::Outage);
+        let is_too_old = refusal_of(&error) == Some(RefusalCode::UnknownCall);
         match (is_outage, is_too_old, keep_serving) {
             (true, _, true) => bail!(refusal_of_command(&[error.to_string()])),
             (true, _, false) => ask_about(&[error.to_string()])?,

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use hyper_util::rt::TokioIo;
-use leasehold_daemon::api::errors::Advice;
+use leasehold_daemon::api::errors::{Advice, reworded};
 use leasehold_daemon::api::limits::{LONGEST_CALL, MESSAGE_LIMIT};
 use leasehold_daemon::member::dial::cause;
+use leasehold_model::RefusalCode;
 use leasehold_proto::control::control_client::ControlClient;
+use leasehold_proto::refusal;
 use leasehold_raft::identity::{ClientCertificate, Directory};
 use tokio::net::UnixStream;
 use tonic::Code;
@@ -86,7 +88,7 @@ impl Target {
                 .max_encoding_message_size(MESSAGE_LIMIT);
             work(client).await.map_err(|status| {
                 let message = with_advice(&status, self.verify_with);
-                CallError(tonic::Status::new(status.code(), message)).into()
+                CallError(reworded(&status, message)).into()
             })
         };
         match self.verify_with {
@@ -170,6 +172,10 @@ fn with_advice(status: &tonic::Status, verify_with: Option<&str>) -> String {
         message += "; check with `leasehold status` that a majority of the voters is up";
     } else if let Some(command) = verify_with.filter(|_| Advice::CheckOutcome.is_in(status)) {
         message += &format!("; {}", verify(command));
+    } else if status.code() == Code::InvalidArgument
+        && refusal::code_of(status) == Some(RefusalCode::OlderMember)
+    {
+        message += "; the daemon runs an earlier version than this command, so upgrade it first";
     }
     message
 }
@@ -181,6 +187,11 @@ fn unreachable(address: &str, error: &tonic::transport::Error) -> anyhow::Error 
 /// The code of the daemon's error, unless the call failed in another way.
 pub(crate) fn code_of(error: &anyhow::Error) -> Option<Code> {
     error.downcast_ref().map(|CallError(status)| status.code())
+}
+
+/// Why the daemon has refused the call, if the refusal has a code.
+pub(crate) fn refusal_of(error: &anyhow::Error) -> Option<RefusalCode> {
+    error.downcast_ref().and_then(|CallError(status)| refusal::code_of(status))
 }
 
 /// Replaces the error of a daemon that does not know the call.

@@ -55,13 +55,38 @@ pub struct ForeignRouter {
 pub struct Down {
     /// The failed real servers, each with a short reason.
     #[serde(with = "pairs")]
-    pub named: Arc<BTreeMap<RealName, String>>,
+    pub named: Arc<BTreeMap<RealName, DownReason>>,
     /// The number of failed real servers that did not fit in `named`.
     #[serde(default)]
     pub unnamed: u32,
     /// The director has just started, and counts some real servers as up without a result.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_incomplete: bool,
+}
+
+/// Why a real server is down.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "String", into = "String")]
+pub enum DownReason {
+    /// It waits for its first results.
+    Unproven,
+    Failed(String),
+}
+
+impl DownReason {
+    #[must_use]
+    pub fn text(&self) -> &str {
+        match self {
+            Self::Unproven => crate::phrases::UNPROVEN,
+            Self::Failed(why) => why,
+        }
+    }
+}
+
+impl From<DownReason> for String {
+    fn from(reason: DownReason) -> Self {
+        reason.text().to_owned()
+    }
 }
 
 impl Down {

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream;
-use leasehold_model::NodeId;
+use leasehold_model::{NodeId, RefusalCode};
 use leasehold_proto::peer::raft_client::RaftClient;
 use leasehold_proto::peer::{Piece, RaftMessage};
+use leasehold_proto::refusal;
 use openraft::error::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RPCTypes};
 use openraft::raft::{
@@ -19,7 +20,6 @@ use openraft::{EntryPayload, RaftNetworkFactory, RaftNetworkV2};
 use serde::de::DeserializeOwned;
 use tonic::{Code, Response, Status};
 
-use super::signatures::UNSIGNED;
 use super::wire::{self, AppendReply, MESSAGE_LIMIT, SNAPSHOT_CHUNK, SnapshotHead};
 use super::{ChunkedUpload, Lane, Peers, Signatures, SpareVoter, Transport, stand_in};
 use crate::blocking::blocking;
@@ -229,7 +229,7 @@ impl Client {
         let payload = tokio::time::timeout(limit, attempts).await;
         let payload = payload.map_err(|_| self.timeout(action, limit))?;
         if self.network.signatures.is_restricted()
-            && payload.as_ref().is_err_and(|status| status.message().ends_with(UNSIGNED))
+            && payload.as_ref().err().and_then(refusal::code_of) == Some(RefusalCode::Unsigned)
         {
             self.network.rollbacks.record_unsigned(self.network.me, boot_now());
         }

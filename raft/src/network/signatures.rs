@@ -8,7 +8,8 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use leasehold_model::{NodeId, Role};
+use leasehold_model::{NodeId, RefusalCode, Role};
+use leasehold_proto::refusal;
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;
 use sha2::{Digest, Sha256};
@@ -22,10 +23,6 @@ use crate::store::frame;
 use crate::{Entry, LogId, Proposal, TypeConfig};
 
 const FIELD: &str = r#","signature":""#;
-
-/// The end of the message with which a member refuses a witness's data. Released versions mark that
-/// refusal in no other way, so the text is part of the protocol.
-pub(super) const UNSIGNED: &str = "comes from a witness, and no director has signed it";
 
 /// Takes the place of an entry's position, for a snapshot.
 const SNAPSHOT: &str = "snapshot";
@@ -105,7 +102,10 @@ fn check(own: Option<&Identity>, position: &str, json: &str) -> Result<(), Statu
     let (body, signature) = split(json);
     match own {
         Some(own) if own.is_signed_by_director(&digest(position, body), signature) => Ok(()),
-        Some(_) | None => Err(Status::permission_denied(format!("the {position} {UNSIGNED}"))),
+        Some(_) | None => {
+            let why = format!("the {position} comes from a witness, and no director has signed it");
+            Err(refusal::with_code(RefusalCode::Unsigned, Status::permission_denied(why)))
+        }
     }
 }
 
@@ -134,4 +134,21 @@ fn split(json: &str) -> (&str, &str) {
 
 fn join(body: &str, signature: &str) -> String {
     format!("{body}{FIELD}{signature}\"}}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unsigned_data_is_refused_with_a_code_and_in_the_words_that_released_versions_match() {
+        let status = check_snapshot(None, b"").unwrap_err();
+        let words = "comes from a witness, and no director has signed it";
+        assert!(status.message().ends_with(words), "{status}");
+        assert_eq!(
+            refusal::code_of(&Status::new(status.code(), status.message())),
+            Some(RefusalCode::Unsigned)
+        );
+        assert_eq!(status.metadata().get("leasehold-reason").unwrap(), "unsigned");
+    }
 }

@@ -16,7 +16,8 @@ pub fn own_condition(isolation: Option<Condition>) -> Condition {
     match isolation {
         Some(found) if found.code == Code::Removed => found,
         Some(found) if found.code == Code::NoQuorum => {
-            Condition { reason: format!("{why}; {}", found.reason), ..found }.with_remedy(REMEDY)
+            let reason = format!("{why}; {}", found.reason);
+            Condition { reason, omits_recovery: true, ..found }.with_remedy(REMEDY)
         }
         Some(_) | None => Condition::new(Code::NotReached, why).with_remedy(REMEDY),
     }
@@ -48,6 +49,7 @@ mod tests {
         for code in [None, Some(Code::NoQuorum), Some(Code::NotReached), Some(Code::LeaderSilent)] {
             let shown = own_condition(code.map(|code| Condition::new(code, "")));
             assert_eq!(shown.remedy.as_deref(), Some(REMEDY));
+            assert_eq!(shown.omits_recovery, shown.code == Code::NoQuorum);
             assert_eq!(shown.code == Code::NoQuorum, code == Some(Code::NoQuorum));
         }
     }

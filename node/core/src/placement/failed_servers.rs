@@ -3,12 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_model::{BootNanos, Config, NodeId, RealName, ServerKey};
+use leasehold_model::{BootNanos, Config, DownReason, NodeId, RealName, ServerKey};
 
 use super::Director;
 use super::board::Board;
 use super::decide::{Awaited, Round, Ruling};
-use crate::observability::real_servers::UNPROVEN;
 use crate::placement::timers::AGREES_WITHIN;
 
 /// The instances of each virtual server that has a failed real server, and that standbys check.
@@ -35,7 +34,7 @@ impl Board<'_> {
         let Some(known) = self.slots[index].holder.and_then(down) else { return false };
         let found = down(rival);
         let is_missed = |name: &RealName| found.is_none_or(|down| !down.named.contains_key(name));
-        let mut failed = known.named.iter().filter(|(_, why)| *why != UNPROVEN);
+        let mut failed = known.named.iter().filter(|(_, why)| **why != DownReason::Unproven);
         // A server without a name may belong to any group.
         known.unnamed > found.map_or(0, |down| down.unnamed)
             || failed.any(|(name, _)| is_missed(name) && self.standbys_check(index, name))

@@ -16,10 +16,6 @@ use crate::observability::cluster_health::{self, LeaderFindings};
 /// The maximum number of problems listed for one member.
 const TROUBLES_MAX: usize = 8;
 
-/// Begins [`Successor::Nobody`] if another director is eligible, and only the holder's vote would be
-/// missing. Earlier versions say that only by this text.
-pub(crate) const QUORUM_NEEDS: &str = "the quorum needs";
-
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailoverPreview {
     /// Groups with the same successor are listed together, which keeps the message small with
@@ -87,7 +83,7 @@ impl FailoverPreview {
                 Some(next) => match slot.holder {
                     Some(holder) if Director::is_needed_for_quorum(directors, holder) => {
                         successors_if_stopped.entry(name(next)).or_default().insert(slot.group);
-                        Successor::Nobody(format!("{QUORUM_NEEDS} {}", name(holder)))
+                        Successor::Nobody(format!("the quorum needs {}", name(holder)))
                     }
                     Some(_) | None => Successor::Next(name(next)),
                 },

@@ -56,7 +56,6 @@ pub(crate) use client_rounds::review_client_records;
 pub(crate) use clients::Clients;
 pub use compare::{Comparison, complaints, networks};
 pub use explain::{Explanation, Holding, Part, span};
-pub(crate) use failover_preview::QUORUM_NEEDS;
 pub use failover_preview::{FailoverPreview, Successor, vips_in_use};
 pub(crate) use forecast::{FORECAST_ROUNDS, Forecast, ForetoldMove};
 pub use keepalived::has_links_up;

@@ -1,6 +1,7 @@
 //! The gRPC errors that several calls share.
 
-use leasehold_model::{NodeId, Revision};
+use leasehold_model::{NodeId, RefusalCode, Revision};
+use leasehold_proto::refusal::with_code;
 use leasehold_raft::node::{ProposeError, Proposed};
 use leasehold_raft::state::{Command, Origin, Outcome, State};
 use tonic::Status;
@@ -57,7 +58,7 @@ pub(crate) fn check_proposal(result: Result<Proposed, ProposeError>) -> Result<P
 
 /// Refuses `command` if a member runs a version that cannot read it.
 pub(super) fn check_supported(state: &State, command: &Command) -> Result<(), Status> {
-    refuse_if(state.unsupported_reason(command))
+    refuse_as(RefusalCode::OlderMember, state.unsupported_reason(command))
 }
 
 /// The message for a change that certainly did not take effect, and may be retried.
@@ -129,6 +130,26 @@ pub(super) fn refuse_if(reason: Option<String>) -> Result<(), Status> {
     reason.map_or(Ok(()), |why| Err(Status::failed_precondition(why)))
 }
 
+/// Like [`refuse_if`], for a refusal that a caller decides by.
+pub(super) fn refuse_as(code: RefusalCode, reason: Option<String>) -> Result<(), Status> {
+    refuse_if(reason).map_err(|status| with_code(code, status))
+}
+
+/// The same error in other words. It keeps its codes and its advice.
+#[must_use]
+pub fn reworded(status: &Status, message: String) -> Status {
+    Status::with_metadata(status.code(), message, status.metadata().clone())
+}
+
+/// Asserts that `status` has `code` in its metadata, and the `words` that released versions match.
+#[cfg(test)]
+pub(super) fn assert_refusal(status: &Status, code: RefusalCode, words: &str) {
+    use leasehold_proto::refusal::code_of;
+    assert_eq!(code_of(&reworded(status, String::new())), Some(code));
+    assert!(status.message().contains(words), "{status}");
+    assert_eq!(code_of(&Status::new(status.code(), status.message())), Some(code));
+}
+
 #[cfg(test)]
 mod tests {
     use leasehold_raft::state::Note;
@@ -162,5 +183,35 @@ mod tests {
             )
         );
         assert_eq!(conflict(Revision(7), Revision(9), None).code(), tonic::Code::Aborted);
+    }
+
+    #[test]
+    fn a_change_that_a_member_cannot_read_is_refused_with_a_code() {
+        let member = leasehold_raft::state::Member {
+            name: "ds1".to_owned(),
+            address: String::new(),
+            role: leasehold_model::Role::Director,
+            drained: false,
+            votes: true,
+            incarnation: 1,
+            format: 8,
+        };
+        let state = State { members: [(NodeId(1), member)].into(), ..State::default() };
+        let refusal = check_supported(&state, &Command::Transaction(Vec::new())).unwrap_err();
+        assert_refusal(&refusal, RefusalCode::OlderMember, "runs an earlier version");
+    }
+
+    /// The command lines of 0.2.0 and 0.3.0 choose their advice by these words.
+    #[test]
+    fn a_failed_proposal_keeps_the_words_that_released_versions_match() {
+        let waited = std::time::Duration::ZERO;
+        for (error, word) in [
+            (ProposeError::NoLeader { waited, last: String::new() }, "lead"),
+            (ProposeError::NotLeader { leader: None }, "lead"),
+            (ProposeError::Unknown(String::new()), "unknown"),
+        ] {
+            let status = check_proposal(Err(error)).unwrap_err();
+            assert!(status.message().contains(word), "{status}");
+        }
     }
 }

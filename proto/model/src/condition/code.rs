@@ -25,6 +25,9 @@ pub enum Tag {
     Uninformed,
     /// The director can't count on a pair's spare vote.
     Arbiter,
+    /// Its remedy names `leasehold recover`, unless the condition
+    /// [says otherwise](super::Condition::omits_recovery).
+    Recovery,
 }
 
 macro_rules! codes {
@@ -83,11 +86,11 @@ codes! {
         "start that member with this version or, if it is lost for good, remove it";
     InstanceUnserved, "instance_unserved", Down, [],
         "run `leasehold explain` with the instance's name";
-    ForkLost, "fork_lost", Down, [OfMember, NotVoting, Uninformed],
+    ForkLost, "fork_lost", Down, [OfMember, NotVoting, Uninformed, Recovery],
         "run `leasehold rejoin` on this member";
     Fork, "fork", Warning, [],
         "run `leasehold rejoin` on the members of the other side";
-    NoQuorum, "no_quorum", Down, [Uninformed],
+    NoQuorum, "no_quorum", Down, [Uninformed, Recovery],
         "start or reconnect a majority of the voters. If they are lost for good, run `systemctl stop \
          leasehold`, `leasehold recover` and `systemctl start leasehold` on one director";
     Removed, "removed", Down, [Uninformed],

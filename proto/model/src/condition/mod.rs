@@ -81,6 +81,10 @@ pub struct Condition {
     /// An operator's unfinished work explains the condition, so it is no incident.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_expected: bool,
+    /// The remedy is not the recovery that [`Tag::Recovery`] announces. A condition of an older member
+    /// lacks this, and errs towards the warning against split brain.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub omits_recovery: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -105,8 +109,8 @@ impl Condition {
     pub fn new(code: Code, problem: impl Into<Problem>) -> Self {
         let severity = code.severity();
         let Problem { reason, remedy } = problem.into();
-        let (subject, cause, since, is_expected) = Default::default();
-        Self { severity, code, subject, reason, remedy, cause, since, is_expected }
+        let (subject, cause, since, is_expected, omits_recovery) = Default::default();
+        Self { severity, code, subject, reason, remedy, cause, since, is_expected, omits_recovery }
     }
 
     /// The reason, followed by the remedy if the condition has its own.

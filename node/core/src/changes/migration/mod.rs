@@ -17,9 +17,10 @@ mod verification;
 pub use checks::{CheckedConfig, unallowed_scripts};
 pub use objection::{Objection, ObjectionKind};
 pub use rehearsal::{Inspection, Inspections, judge};
+pub(crate) use report::FAILED_SWITCH;
 pub(crate) use report::add_unserved;
 pub use report::{Phase, RehearsedGroup, Report, SWITCH_FAILED, WAY_BACK, condition};
-pub use scripts::{IMPORT_MESSAGE, ScriptEffects, command_lines};
+pub use scripts::{ScriptEffects, command_lines};
 pub use stopping::{KeepalivedUnit, Process, started_by_keepalived};
 pub use switch::{Keepalived, Step, is_disabling, next_step};
 pub use verification::{

@@ -19,6 +19,9 @@ pub const WAY_BACK: &str = "to go back, run `systemctl disable --now leasehold` 
 /// Begins the only [`condition`] of a cluster that no longer rehearses.
 pub const SWITCH_FAILED: &str = "the switch from keepalived failed its check";
 
+/// The subject of the [`condition`] after such a switch.
+pub(crate) const FAILED_SWITCH: &str = "failed switch";
+
 /// The output of `leasehold migrate status --json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -161,6 +164,7 @@ pub fn condition(state: &State) -> Option<Condition> {
         Phase::None => None,
         Phase::Takeover | Phase::Done => report.failure.map(|why| {
             Condition::new(Code::Migration, format!("{SWITCH_FAILED}: {why}"))
+                .about(FAILED_SWITCH)
                 .with_severity(Severity::Warning)
                 .with_remedy(format!(
                     "repair the service, and run `leasehold migrate forget`; {WAY_BACK}"

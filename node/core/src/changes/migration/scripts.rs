@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use leasehold_model::phrases::IMPORT_MESSAGE;
 use leasehold_model::{Config, Notify, Script, Unit, VirtualServer};
 use leasehold_node_config::shell;
 use leasehold_raft_core::state::{RevisionView, State};
@@ -9,9 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use super::checks::command;
 use super::{Inspections, ObjectionKind, Report};
-
-/// The message of a revision that has keepalived's files as they are.
-pub const IMPORT_MESSAGE: &str = "rehearsal of keepalived's files";
 
 const LIFT_SANDBOX: &str = "the drop-in under \"The unit\" in installing.md";
 

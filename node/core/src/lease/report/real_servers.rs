@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use leasehold_dataplane_core::service::Health;
 use leasehold_model::{
-    BootNanos, Check, Code, Condition, Config, Down, RealName, RealServer, ServerKey, Severity,
-    VirtualServer,
+    BootNanos, Check, Code, Condition, Config, Down, DownReason, RealName, RealServer, ServerKey,
+    Severity, VirtualServer,
 };
 use leasehold_raft_core::state::State;
 
 use super::{Fact, NewServers};
-use crate::observability::real_servers::{UNPROVEN, is_unused};
+use crate::observability::real_servers::is_unused;
 use crate::placement::timers::{AGREES_WITHIN, CHECKED_WITHIN};
 
 /// A first check that passes changes no health, so the summary must poll for it.
@@ -179,8 +179,8 @@ fn summary(
     }
     let named = failed.into_iter().chain(expected).take(Down::NAMED_MAX).map(|name| {
         count -= 1;
-        let why = why(&name).unwrap_or_else(|| UNPROVEN.to_owned());
-        (name, short(why))
+        let why = why(&name).map_or(DownReason::Unproven, |why| DownReason::Failed(short(why)));
+        (name, why)
     });
     Down { named: Arc::new(named.collect()), unnamed: count, ..Down::default() }
 }
@@ -226,6 +226,16 @@ mod tests {
         let mut health = Health::default();
         health.handle_config(config, &findings, &Overrides::new(), BootNanos(1));
         health
+    }
+
+    #[test]
+    fn an_unproven_server_is_reported_in_the_words_that_released_versions_match() {
+        let config = config(1, 1);
+        let down = summary(&config, &all_down(&config), |_| None, |_, _| false);
+        let sent = serde_json::to_string(&down).unwrap();
+        assert!(sent.contains(",\"no health check has passed yet\"]"), "{sent}");
+        let read: Down = serde_json::from_str(&sent).unwrap();
+        assert_eq!(Vec::from_iter(read.named.values()), [&DownReason::Unproven]);
     }
 
     #[test]

@@ -65,63 +65,6 @@ fn late_services_are_reported_once_in_a_long_while() {
     assert!(is_reported(LATE_REPORT_INTERVAL));
 }
 
-/// The conditions in a report of release ca77a2e.
-fn old_fields() -> serde_json::Value {
-    json!({
-        "faults": {"web": "script up exited with 1"}, "unable": {"web": "EPERM"},
-        "remarks": {"web": "script chk is ignored: it is missing; tracked file f: odd"},
-        "untried": ["mail"], "impaired": {"web": "no nft"}, "full": "free 3 MiB",
-    })
-}
-
-#[test]
-fn an_older_leader_finds_the_conditions_in_its_own_fields() {
-    let verdict = Verdict {
-        fault: Some((Code::ScriptFailed, "script up exited with 1".to_owned())),
-        remark: Some("tracked file f: odd".to_owned()),
-        unusable: vec![Condition::script_cannot_start("chk", "is missing")],
-        ..Verdict::default()
-    };
-    let (untested, own_addresses) = (["mail".to_owned()].into(), BTreeSet::new());
-    let mut writer = ReportWriter::default();
-    for fact in [
-        tracking(verdict, 1, 1),
-        Fact::Binding {
-            failures: [("web".to_owned(), "EPERM".into())].into(),
-            untested,
-            own_addresses,
-        },
-        services(reasons("no nft"), 1),
-        Fact::DiskFull(Some("free 3 MiB".to_owned())),
-        Fact::RealServers { down: Down::default(), too_few: BTreeMap::new() },
-    ] {
-        writer.handle(fact, BootNanos(1), 7);
-    }
-    let encoded = serde_json::to_value(writer.report()).unwrap();
-    for (field, expected) in old_fields().as_object().unwrap() {
-        assert_eq!(encoded[field], *expected, "{field}");
-    }
-    assert_eq!(serde_json::from_value::<MemberReport>(encoded).unwrap(), *writer.report());
-}
-
-#[test]
-fn the_fields_of_an_older_member_become_conditions() {
-    let report: MemberReport = serde_json::from_value(old_fields()).unwrap();
-    let all = report.conditions.iter();
-    let found: Vec<_> = all.map(|(name, found)| (name, found.code, found.severity)).collect();
-    let web = Some("web");
-    let expected = [
-        (None, Code::DiskFull, Severity::Warning),
-        (Some("mail"), Code::BindUntested, Severity::Impaired),
-        (web, Code::TrackingFault, Severity::Ineligible),
-        (web, Code::BindFailed, Severity::Ineligible),
-        (web, Code::ScriptCannotStart, Severity::Impaired),
-        (web, Code::BalancingFailed, Severity::Impaired),
-        (web, Code::TrackingWarning, Severity::Warning),
-    ];
-    assert_eq!(found, expected);
-}
-
 #[test]
 fn an_unknown_code_keeps_its_severity() {
     let condition = json!({"severity": "ineligible", "code": "from_the_future", "reason": "why"});

@@ -125,8 +125,7 @@ impl Situation<'_, '_> {
             };
             lines.push(line(&label, first));
             // It comes first, so that no shortened text has the advice without it.
-            let advises_recovery = first.remedy.contains("`leasehold recover`");
-            lines.extend(advises_recovery.then(|| RECOVER_WARNING.to_owned()));
+            lines.extend(first.advises_recovery().then(|| RECOVER_WARNING.to_owned()));
             lines.push(format!("What to do: {}", shortened(&first.remedy, REMEDY_BYTES)));
         }
         let mut excused = conditions_of(self.excused.iter());

@@ -186,7 +186,7 @@ fn no_quorum(lost: &NoQuorum, presence: &Presence, utc: fn(u64) -> String) -> Co
     let since = utc(lost.since_unix_ms);
     let voters = &lost.voters;
     let why = format!("no quorum since {since}: {voters}. {effect}");
-    Condition::new(Code::NoQuorum, why).with_remedy(voters.remedy()).with_severity(severity)
+    voters.condition(why).with_severity(severity)
 }
 
 fn add_unserved<'a>(

@@ -12,10 +12,11 @@ pub(crate) mod tracked_items;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_model::{Code, Condition, Severity};
+use leasehold_model::{Code, Condition, Severity, Tag};
 use serde::{Deserialize, Serialize};
 
 use super::margin::UnprovenMargin;
+use crate::changes::migration::FAILED_SWITCH;
 
 pub use absences::is_joining;
 pub use flapping::flapping;
@@ -37,11 +38,13 @@ pub struct ListedCondition {
     pub remedy: String,
     pub severity: Severity,
     pub since_unix_ms: Option<u64>,
-    /// These two are those of the [`Condition`]. Only the member that made the list knows them.
+    /// These three are those of the [`Condition`]. Only the member that made the list knows them.
     #[serde(skip)]
     pub subject: String,
     #[serde(skip)]
     pub is_expected: bool,
+    #[serde(skip)]
+    pub omits_recovery: bool,
 }
 
 impl ListedCondition {
@@ -49,6 +52,11 @@ impl ListedCondition {
     #[must_use]
     pub fn is_contested_fork(&self) -> bool {
         self.code == Code::Fork && self.severity > Severity::Notice
+    }
+
+    /// Whether the remedy names `leasehold recover`. If that is unknown, it does.
+    pub(crate) fn advises_recovery(&self) -> bool {
+        self.code.has(Tag::Recovery) && !self.omits_recovery
     }
 
     /// The word before the condition, in `status` and on the page.
@@ -94,8 +102,16 @@ pub struct Collector<'a> {
 
 type Extent<Name> = (BTreeSet<Name>, Option<u64>, String);
 
-/// The last three are the reason, the remedy, and whether the condition is expected.
-type Kind = (Reverse<Severity>, Code, String, Option<String>, bool);
+/// What conditions that are merged have in common. The order of the fields is that of the list.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Kind {
+    severity: Reverse<Severity>,
+    code: Code,
+    reason: String,
+    remedy: Option<String>,
+    is_expected: bool,
+    omits_recovery: bool,
+}
 
 impl<'a> Collector<'a> {
     pub fn add(
@@ -112,10 +128,13 @@ impl<'a> Collector<'a> {
         &mut self,
         member: Option<&'a str>,
         instances: impl IntoIterator<Item = &'a str>,
-        Condition { severity, code, subject, reason, remedy, is_expected, .. }: Condition,
+        condition: Condition,
         since_unix_ms: Option<u64>,
     ) {
-        let kind = (Reverse(severity), code, reason, remedy, is_expected);
+        let Condition { code, subject, reason, remedy, is_expected, omits_recovery, .. } =
+            condition;
+        let severity = Reverse(condition.severity);
+        let kind = Kind { severity, code, reason, remedy, is_expected, omits_recovery };
         let entry = self.found.entry((kind, member)).or_default();
         entry.0.extend(instances);
         (entry.1, entry.2) = (earlier(entry.1, since_unix_ms), subject);
@@ -132,11 +151,12 @@ impl<'a> Collector<'a> {
         }
         let mut codes = BTreeSet::new();
         let listed = merged.into_iter().enumerate().filter_map(|(nth, (key, extent))| {
-            let ((Reverse(severity), code, reason, remedy, is_expected), instances) = key;
+            let (Kind { severity, code, reason, remedy, is_expected, omits_recovery }, instances) =
+                key;
             let (members, since_unix_ms, subject) = extent;
             (codes.insert(code) || nth < CONDITIONS_MAX).then(|| ListedCondition {
                 code,
-                severity,
+                severity: severity.0,
                 members,
                 instances: instances.into_iter().map(str::to_owned).collect(),
                 reason,
@@ -144,6 +164,7 @@ impl<'a> Collector<'a> {
                 since_unix_ms,
                 subject,
                 is_expected,
+                omits_recovery,
             })
         });
         listed.collect()
@@ -277,9 +298,7 @@ fn headline(
     let word = verdict.keyword();
     let margin = margin.filter(|_| verdict != HealthVerdict::Down);
     let migration = conditions.iter().find(|condition| condition.code == Code::Migration);
-    if migration.is_some_and(|condition| {
-        !condition.reason.starts_with(crate::changes::migration::SWITCH_FAILED)
-    }) {
+    if migration.is_some_and(|condition| condition.subject != FAILED_SWITCH) {
         return format!("{word}: rehearsing; {served} of {instances} instances left to keepalived");
     }
     let margin = match margin {
@@ -306,6 +325,24 @@ mod tests {
         for severity in Severity::ALL {
             assert!(page.contains(&format!("`{}`", severity.name())), "{severity:?}");
         }
+    }
+
+    #[test]
+    fn a_recovery_is_advised_whatever_the_words_unless_the_condition_says_otherwise() {
+        let listed = |condition| {
+            let mut found = Collector::default();
+            found.add(None, [], condition);
+            found.into_list().remove(0)
+        };
+        for code in Code::ALL.iter().filter(|code| code.remedy().contains("leasehold recover")) {
+            assert!(code.has(Tag::Recovery), "{code:?}");
+        }
+        for code in [Code::NoQuorum, Code::ForkLost] {
+            let reworded = Condition::new(code, "").with_remedy("found a new cluster");
+            assert!(listed(reworded.clone()).advises_recovery());
+            assert!(!listed(Condition { omits_recovery: true, ..reworded }).advises_recovery());
+        }
+        assert!(!listed(Condition::new(Code::Removed, "")).advises_recovery());
     }
 
     #[test]

@@ -4,15 +4,15 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{
-    Code, Condition, ConnectivityFault, MemberReport, NodeId, RealName, Role, Severity, Tag,
-    VirtualServer,
+    Code, Condition, ConnectivityFault, DownReason, MemberReport, NodeId, RealName, Role, Severity,
+    Tag, VirtualServer,
 };
 use leasehold_raft_core::state::{State, UNFINISHED_WORK};
 
 use super::tracked_items::{GroupItems, Meaning};
 use super::{Collector, LeaderFindings};
 use crate::observability::margin::{DirectorMargin, Loss, Takeover, missed_voter};
-use crate::observability::real_servers::{UNPROVEN, is_expected_down};
+use crate::observability::real_servers::is_expected_down;
 use crate::placement::{
     Candidacy, Clients, Director, Foreign, Lag, PlacementSlot, member_conditions,
 };
@@ -174,9 +174,10 @@ fn real_servers(
     let is_checked =
         |name: &RealName| state.config.real_server(name).is_some_and(|(server, _)| counts(server));
     let named = down.named.iter().filter(|(name, _)| is_checked(name)).map(|(name, why)| {
-        let text =
-            format!("real server {} of {} is down: {why}", name.address, name.virtual_server());
-        let severity = if why == UNPROVEN { Severity::Notice } else { Severity::Warning };
+        let server = name.virtual_server();
+        let text = format!("real server {} of {server} is down: {}", name.address, why.text());
+        let severity =
+            if *why == DownReason::Unproven { Severity::Notice } else { Severity::Warning };
         let condition = Condition::new(Code::RealServerDown, text).with_severity(severity);
         condition.about(name.to_string()).expected_if(is_expected_down(state, name))
     });

@@ -186,10 +186,30 @@ impl Voters {
         self.silent.first().filter(|_| self.silent.len() == 1).zip(self.spare)
     }
 
+    #[must_use]
+    pub fn condition(&self, reason: String) -> Condition {
+        let omits_recovery = self.before_recovery().is_none() || self.survivor.is_none();
+        let condition = Condition::new(Code::NoQuorum, reason).with_remedy(self.remedy());
+        Condition { omits_recovery, ..condition }
+    }
+
     /// What to do. The commands work in this order on the host that is named.
     #[must_use]
     pub fn remedy(&self) -> String {
-        let first = match &self.rollback {
+        match (self.before_recovery(), &self.survivor) {
+            (Some(first), Some(name)) => format!("{first}, run {RECOVER_COMMANDS} on {name}"),
+            (Some(first), None) => {
+                format!("{first}, see the status of a director, or restore the whole cluster")
+            }
+            (None, _) => "wait for the election, and if it fails, check the members' firewalls \
+                          and disks, and upgrade those that run an earlier version"
+                .to_owned(),
+        }
+    }
+
+    /// What to try first. `None` if all voters run, because `recover` refuses to split them.
+    fn before_recovery(&self) -> Option<String> {
+        Some(match &self.rollback {
             Some(Rollback::EntriesUnsigned { .. }) => {
                 "start a director that has them. If none is left".to_owned()
             }
@@ -200,17 +220,8 @@ impl Voters {
             None if !self.silent.is_empty() => {
                 "start or reconnect a majority of the voters. If they are lost for good".to_owned()
             }
-            // `recover` refuses to split a cluster whose voters all run.
-            Some(Rollback::EntriesMissing { .. }) | None => {
-                return "wait for the election, and if it fails, check the members' firewalls \
-                        and disks, and upgrade those that run an earlier version"
-                    .to_owned();
-            }
-        };
-        match &self.survivor {
-            Some(name) => format!("{first}, run {RECOVER_COMMANDS} on {name}"),
-            None => format!("{first}, see the status of a director, or restore the whole cluster"),
-        }
+            Some(Rollback::EntriesMissing { .. }) | None => return None,
+        })
     }
 }
 

@@ -241,3 +241,19 @@ fn a_director_without_its_peer_says_why_the_spare_vote_does_not_help() {
         assert!(voters.others_may_have_quorum());
     }
 }
+
+#[test]
+fn a_lost_quorum_says_whether_its_remedy_is_a_recovery() {
+    let mut seen = std::collections::BTreeSet::new();
+    for silent in [vec![], vec!["ds1".to_owned(), "ds3".to_owned()]] {
+        for survivor in [None, Some("ds2".to_owned())] {
+            let voters =
+                Voters { voters: 3, silent: silent.clone(), survivor, ..Voters::default() };
+            let found = voters.condition(String::new());
+            let names_recovery = found.text().contains("leasehold recover");
+            assert_eq!(found.omits_recovery, !names_recovery, "{found:?}");
+            seen.insert(names_recovery);
+        }
+    }
+    assert_eq!(seen.len(), 2);
+}

@@ -13,9 +13,6 @@ use serde::Serialize;
 
 use crate::lease::report::check_cycle;
 
-/// The reason that every version reports for a real server that waits for its first results.
-pub const UNPROVEN: &str = "no health check has passed yet";
-
 /// Whether an operator has taken the real server out of service, or has yet to put it in.
 #[must_use]
 pub fn is_expected_down(state: &State, name: &RealName) -> bool {
@@ -56,7 +53,7 @@ pub fn health_of<'a>(down: Option<&'a Down>, name: &RealName) -> RealServerHealt
     match down {
         None => RealServerHealth::Unknown,
         Some(down) => match down.named.get(name) {
-            Some(why) => RealServerHealth::Down(why),
+            Some(why) => RealServerHealth::Down(why.text()),
             None if down.unnamed > 0 => RealServerHealth::Unknown,
             None => RealServerHealth::Up,
         },

@@ -45,7 +45,7 @@ fn site() -> Config {
 }
 
 fn down(names: &[&RealName], unnamed: u32) -> Option<Down> {
-    let named = names.iter().map(|name| ((*name).clone(), "no route".to_owned())).collect();
+    let named = names.iter().map(|name| ((*name).clone(), "no route".to_owned().into())).collect();
     Some(Down { named: Arc::new(named), unnamed, ..Down::default() })
 }
 

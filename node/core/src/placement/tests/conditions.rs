@@ -106,7 +106,7 @@ fn failures_of_other_real_servers_do_not_block_that_handover() {
             protocol: leasehold_model::Protocol::Tcp,
             address: ([10, 0, 0, 1], *port).into(),
         };
-        let named = ports.iter().map(|port| (name(port), String::new())).collect();
+        let named = ports.iter().map(|port| (name(port), String::new().into())).collect();
         Some(Down { named: std::sync::Arc::new(named), ..Down::default() })
     };
     let mut world = serving();

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use leasehold_model::{Down, Protocol, RealName, RealServer, Service, VirtualServer};
 
 use super::*;
-use crate::observability::real_servers::UNPROVEN;
 use crate::placement::timers::AGREES_WITHIN;
 
 /// A virtual server on the VIP of the `nth` group.
@@ -20,7 +19,7 @@ fn server(nth: u8) -> VirtualServer {
 fn down(nth: u8, why: &str) -> Option<Down> {
     let server = server(nth);
     let name = RealName::new(&server, server.real_servers[0].address);
-    Some(Down { named: Arc::new([(name, why.to_owned())].into()), ..Down::default() })
+    Some(Down { named: Arc::new([(name, why.to_owned().into())].into()), ..Down::default() })
 }
 
 /// ds2 holds two groups, and knows that the real server of the first is down. ds1 has just returned,
@@ -78,7 +77,10 @@ fn only_a_failure_that_the_rival_could_find_in_the_group_delays_the_move() {
     let moved = handover(1, Cause::Preempted);
     assert_eq!(after(|world| world.report(2).down = Some(Down::default())), moved);
     assert_eq!(after(|world| world.report(2).down = down(2, "refused")), moved);
-    assert_eq!(after(|world| world.report(2).down = down(1, UNPROVEN)), moved);
+    assert_eq!(
+        after(|world| world.report(2).down = down(1, leasehold_model::DownReason::Unproven.text())),
+        moved
+    );
     let suspend = |world: &mut World| {
         Arc::make_mut(&mut world.state.config).virtual_servers[0].ha_suspend = true;
     };

@@ -24,6 +24,8 @@ pub fn loss_condition(
     let verdict = forks.loss()?;
     let fork = verdict.id().map(|id| id.to_string()).unwrap_or_default();
     let loss = Condition::new(Code::ForkLost, verdict.describe_loss()).about(fork);
+    // A fork with an id is overruled instead.
+    let loss = Condition { omits_recovery: verdict.id().is_some(), ..loss };
     let closes_all = state.units().all(|(_, group, _)| closed.contains(&group));
     Some(if closes_all { loss } else { loss.with_severity(Severity::Warning) })
 }
@@ -98,7 +100,7 @@ impl ForkResolver {
         let remedy = "run `leasehold rejoin` on each member of this side, or, to keep both \
                       clusters, give this one other VIPs";
         let condition = Condition::new(Code::ForkLost, reason).with_remedy(remedy);
-        Some(condition.with_severity(Severity::Warning))
+        Some(Condition { omits_recovery: true, ..condition.with_severity(Severity::Warning) })
     }
 
     /// The other histories, unless this side has lost.

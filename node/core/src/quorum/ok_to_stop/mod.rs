@@ -5,12 +5,11 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_model::{Role, Severity, Tag};
+use leasehold_model::{Role, Severity, Tag, phrases};
 
 use crate::observability::cluster_health::{CONDITIONS_MAX, ListedCondition};
 use crate::observability::margin::{Loss, Takeover, missed_voter};
 use crate::observability::status::{Instance, Member, Priority, Status};
-use crate::placement::QUORUM_NEEDS;
 
 impl Instance {
     fn successor(&self) -> Option<&String> {
@@ -147,7 +146,7 @@ impl Status {
         // An earlier version does not name the successor of a needed voter, so it can be any
         // eligible director.
         let lacks_only_vote =
-            next.is_none() && no_next.as_ref().is_some_and(|why| why.starts_with(QUORUM_NEEDS));
+            next.is_none() && no_next.as_deref().is_some_and(phrases::lacks_only_vote);
         let is_barred = |member: &str| {
             self.conditions_for(member, name).any(|found| found.severity >= Severity::Ineligible)
         };

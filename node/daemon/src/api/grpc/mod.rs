@@ -17,7 +17,6 @@ pub mod transport;
 mod wait;
 
 // The command line shares limits, checks and the editing code with the daemon.
-pub use config::checks::backends;
 pub use config::edit;
 pub use config::history::export;
 pub use config::plan::{refusal, refusal_with};

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use leasehold_dataplane::checker::{Effective, RealServerState, Verdict};
 use leasehold_dataplane::service::{Key, Load};
 use leasehold_model::{
-    Config, Down, Forward, NodeId, RealName, RealServer, ServerKey, Service, TunnelKind, VipIndex,
-    VirtualServer,
+    Config, Down, DownReason, Forward, NodeId, RealName, RealServer, ServerKey, Service,
+    TunnelKind, VipIndex, VirtualServer,
 };
 use leasehold_node_core::observability::real_servers::{
-    DirectorReport, RealServerHealth, UNPROVEN, health_of,
+    DirectorReport, RealServerHealth, health_of,
 };
 use leasehold_node_core::observability::status::{
     self, Counters, FailedCheck, HolderAnswer, SorryServer,
@@ -262,13 +262,14 @@ fn unchecked(
     let name = RealName::new(server, real.address);
     // A director that runs the checks sends traffic by its own results.
     let on_holder = on_holder.filter(|_| own.check_results.is_empty());
-    let why = on_holder.and_then(|down| down.named.get(&name)).filter(|why| *why != UNPROVEN);
+    let why = on_holder.and_then(|down| down.named.get(&name));
+    let why = why.filter(|why| **why != DownReason::Unproven).map(|why| why.text().to_owned());
     let verdict = if why.is_some() { Verdict::Down } else { Verdict::Up };
     let Effective { state, weight } =
         Effective::assuming(real, verdict, facts.state.overrides.get(&name).copied());
     let state = if state == RealServerState::Up { "unknown" } else { state.name() };
     let up_for = if own.down_for.is_empty() { Vec::new() } else { own.up_for };
-    status::RealServer { state: state.to_owned(), up_for, weight, why: why.cloned(), ..own }
+    status::RealServer { state: state.to_owned(), up_for, weight, why, ..own }
 }
 
 fn address(service: &Service) -> String {

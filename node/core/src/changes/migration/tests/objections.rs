@@ -93,7 +93,11 @@ fn each_kind_of_objection_is_accepted_by_itself() {
 fn keepaliveds_own_notify_stop_needs_a_notify_master() {
     let mut pair = Pair::rehearsing("");
     let config = Arc::new(parse_toml("a", &format!("{WEB}notify_stop = \"/bin/a\"")).0.unwrap());
-    let note = Note { author: "root".to_owned(), message: IMPORT_MESSAGE.to_owned(), bytes: 0 };
+    let note = Note {
+        author: "root".to_owned(),
+        message: leasehold_model::phrases::IMPORT_MESSAGE.to_owned(),
+        bytes: 0,
+    };
     pair.apply(Command::Apply { config, if_revision: None, note: Some(note) });
     pair.configure("");
     assert_eq!(pair.objections(), ["notify-stop"; 2], "an edit does not change keepalived");

@@ -4,6 +4,7 @@ use leasehold_model::Condition;
 use leasehold_raft_core::state::VERIFIED_SWITCH;
 
 use super::*;
+use crate::observability::cluster_health::{ClusterHealth, Collector};
 
 const RESTARTS: &str = "notify_stop = \"/bin/down\"\nnotify_master = \"/bin/up\"\n";
 
@@ -85,7 +86,12 @@ fn a_service_that_stays_down_fails_the_switch_in_bounded_time() {
         let failure = Report::of(&pair.state).failure.unwrap();
         assert!(failure.contains("script alive"), "{failure}");
         assert_eq!(failure.contains("192.0.2.100:80"), is_closed);
-        assert!(condition(&pair.state).unwrap().reason.contains(&failure));
+        let found = condition(&pair.state).unwrap();
+        assert!(found.reason.contains(&failure));
+        let mut listed = Collector::default();
+        listed.add(None, [], found);
+        let health = ClusterHealth::new(listed.into_list(), None, 1);
+        assert_eq!(health.headline, "DEGRADED: 1 of 1 instances served");
         assert!(!pair.is_paused() && !keeps_mask(&pair.state));
     }
 }

@@ -53,7 +53,8 @@ impl LeaderWithDirectors {
             protocol: Protocol::Tcp,
             address: "10.9.0.1:80".parse().unwrap(),
         };
-        let named = Arc::new(vip.map(|vip| (name(vip), node.to_string())).into_iter().collect());
+        let named =
+            Arc::new(vip.map(|vip| (name(vip), node.to_string().into())).into_iter().collect());
         self.director(node).report.down = Some(Down { named, ..Down::default() });
     }
 }

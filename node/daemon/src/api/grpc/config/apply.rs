@@ -130,7 +130,7 @@ impl ConfigService {
             validate::is_confirmed(&state)?;
         }
         let config = Config::clone(change.config.as_ref().unwrap_or(&state.config));
-        refuse_if(self.validate_in_cluster(&config).await)?;
+        self.validate_in_cluster(&config).await?;
         let mut settings = self.commands_for(change.settings(), &change.author).await?;
         if change.rehearse {
             settings.insert(0, Command::Migration(MigrationChange::Begin));

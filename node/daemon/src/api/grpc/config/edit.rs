@@ -1,18 +1,16 @@
 //! Runs an editing command on the leader, so that only its arguments cross the network.
 
-use leasehold_model::Config;
+use leasehold_model::{Config, RefusalCode};
 use leasehold_node_config::edit::{Argument, Edit, Edited, Noun, Verb};
 use leasehold_proto::control::{ApplyResponse, EditRequest, edit_request};
+use leasehold_proto::refusal::with_code;
 use tonic::Status;
 
 use super::apply::Attempt;
 use super::commit::Proposal;
 use super::{ConfigService, validate};
-use crate::api::errors::{invalid, refuse_if};
+use crate::api::errors::invalid;
 use crate::api::grpc::forwarding::reply;
-
-/// How every version begins its refusal of a command that it lacks.
-pub const UNKNOWN_COMMAND: &str = "unknown editing command";
 
 impl ConfigService {
     pub(crate) async fn try_edit(&self, request: &EditRequest) -> Attempt {
@@ -26,7 +24,7 @@ impl ConfigService {
         let message = request.message.as_ref().unwrap_or(&edited.done).clone();
         validate::message(&message)?;
         let config = edited.config.clone();
-        refuse_if(self.validate_in_cluster(&config.excerpt(&config.affected_since(before))).await)?;
+        self.validate_in_cluster(&config.excerpt(&config.affected_since(before))).await?;
         let proposal = Proposal {
             config,
             author: request.author.clone(),
@@ -66,10 +64,10 @@ pub fn with_summary(mut answer: ApplyResponse, edited: Edited) -> ApplyResponse 
 pub fn parse_edit(request: &EditRequest) -> Result<Edit, Status> {
     let (noun, verb) = request.command.split_once(' ').unwrap_or_default();
     let unknown = || {
-        Status::invalid_argument(format!(
-            "{UNKNOWN_COMMAND} {:?}; expected a command such as \"rs set\"",
-            request.command
-        ))
+        let command = &request.command;
+        let why =
+            format!("unknown editing command {command:?}; expected a command such as \"rs set\"");
+        with_code(RefusalCode::UnknownCall, Status::invalid_argument(why))
     };
     let noun = match noun {
         "vs" => Noun::VirtualServer,
@@ -92,4 +90,20 @@ pub fn parse_edit(request: &EditRequest) -> Result<Edit, Status> {
     };
     let words: Vec<Argument> = request.words.iter().cloned().map(word).collect();
     Edit::of(noun, verb, &words).map_err(|why| Status::invalid_argument(why.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unknown_command_is_refused_with_a_code() {
+        let request = EditRequest { command: "pool add".to_owned(), ..EditRequest::default() };
+        let refusal = parse_edit(&request).err().unwrap();
+        crate::api::errors::assert_refusal(
+            &refusal,
+            RefusalCode::UnknownCall,
+            "unknown editing command",
+        );
+    }
 }

@@ -1,7 +1,7 @@
 //! The calls that read and change the configuration. Start reading at [`apply`].
 
 pub(super) mod apply;
-pub mod checks;
+pub(crate) mod checks;
 mod commit;
 pub(crate) mod confirm;
 pub mod edit;

@@ -9,7 +9,7 @@ use super::apply::Attempt;
 use super::commit::Proposal;
 use super::history::LOCAL_HISTORY_HINT;
 use super::{ConfigService, validate};
-use crate::api::errors::check_proposal;
+use crate::api::errors::{check_proposal, refuse_if, reworded};
 use crate::api::grpc::forwarding::leader::Leaders;
 use crate::api::grpc::forwarding::reply;
 
@@ -51,14 +51,15 @@ impl ConfigService {
                  --allow-empty to confirm"
             )));
         }
-        if let Some(why) =
-            validate::first_error(&config).or(self.validate_in_cluster(&config).await)
-        {
-            return Err(Status::failed_precondition(format!(
-                "cannot roll back to revision {asked}: {why}; export it with `leasehold export \
-                 --revision {asked}`, then fix and apply it"
-            )));
-        }
+        let refusal = |status: Status| {
+            let why = status.message();
+            let remedy = format!(
+                "export it with `leasehold export --revision {asked}`, then fix and apply it"
+            );
+            reworded(&status, format!("cannot roll back to revision {asked}: {why}; {remedy}"))
+        };
+        refuse_if(validate::first_error(&config)).map_err(refusal)?;
+        self.validate_in_cluster(&config).await.map_err(refusal)?;
         let RollbackRequest { if_revision, author, message, dry_run, preflight, .. } = request;
         let proposal = Proposal {
             config,

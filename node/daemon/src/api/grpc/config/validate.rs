@@ -3,12 +3,12 @@
 use leasehold_model::{Config, Role};
 use leasehold_node_config::{Diagnostic, document};
 use leasehold_node_core::changes::{migration, plan};
-use leasehold_raft::state::{MESSAGE_MAX, State};
+use leasehold_raft::state::{Command, MESSAGE_MAX, State};
 use tonic::Status;
 
 use super::ConfigService;
 use super::checks::{addresses, backends, firewalld, interfaces, own_real_servers};
-use crate::api::errors::refuse_if;
+use crate::api::errors::{check_supported, refuse_if};
 use crate::api::grpc::maintenance::overrides;
 use crate::api::grpc::wait::wait_for_reports;
 
@@ -17,6 +17,7 @@ pub(super) fn locally(config: &Config, state: &State, allow_empty: bool) -> Resu
     if let Some(error) = first_error(config) {
         return Err(Status::invalid_argument(error));
     }
+    is_readable(config, state)?;
     refuse_if(addresses::refuse(config, state))?;
     if config.instances.is_empty() && !allow_empty {
         return Err(Status::invalid_argument(
@@ -25,6 +26,13 @@ pub(super) fn locally(config: &Config, state: &State, allow_empty: bool) -> Resu
         ));
     }
     Ok(())
+}
+
+/// Refuses a setting that a member can't read. A dry run would not find that, and an older leader
+/// could not even parse the request.
+fn is_readable(config: &Config, state: &State) -> Result<(), Status> {
+    let config = config.clone().into();
+    check_supported(state, &Command::Apply { config, if_revision: None, note: None })
 }
 
 /// Refuses a change while another waits for confirmation, before any work is spent on it.
@@ -57,15 +65,17 @@ pub(super) fn message(message: &str) -> Result<(), Status> {
 }
 
 impl ConfigService {
-    /// Returns why this cluster cannot serve an otherwise valid configuration, or `None` if it can.
-    pub(super) async fn validate_in_cluster(&self, config: &Config) -> Option<String> {
+    /// Fails if this cluster cannot serve an otherwise valid configuration.
+    pub(super) async fn validate_in_cluster(&self, config: &Config) -> Result<(), Status> {
         let state = self.state();
-        let refused = addresses::refuse(config, &state).or(self.validate_by_reports(config).await);
-        refused.or(addresses::refuse_by_name(config, &state).await)
+        is_readable(config, &state)?;
+        refuse_if(addresses::refuse(config, &state))?;
+        self.validate_by_reports(config).await?;
+        refuse_if(addresses::refuse_by_name(config, &state).await)
     }
 
-    /// Runs the checks that need the directors' reports. Returns the first error.
-    async fn validate_by_reports(&self, config: &Config) -> Option<String> {
+    /// Runs the checks that need the directors' reports.
+    async fn validate_by_reports(&self, config: &Config) -> Result<(), Status> {
         let needs_ipvs = backends::needs_ipvs(config);
         if needs_ipvs || config.instances.values().any(|instance| instance.shared) {
             wait_for_reports(&self.view).await;
@@ -73,8 +83,10 @@ impl ConfigService {
         let state = self.state();
         let reports = self.view.governor.reports();
         let report = |node| reports.get(node).map(|report| &report.content);
-        let by_kernel = needs_ipvs.then(|| backends::refuse(config, &state, &reports)).flatten();
-        by_kernel.or_else(|| interfaces::refuse_shared(config, &state, report))
+        if needs_ipvs {
+            backends::refuse(config, &state, &reports)?;
+        }
+        refuse_if(interfaces::refuse_shared(config, &state, report))
     }
 
     pub(super) fn warnings(&self, config: &Config) -> Vec<String> {

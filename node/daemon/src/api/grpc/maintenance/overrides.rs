@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_model::{Config, Override, Overrides, RealName, RealServer, VirtualServer};
+use leasehold_model::{
+    Config, Override, Overrides, RealName, RealServer, RefusalCode, VirtualServer,
+};
 use leasehold_node_config::servers;
 use leasehold_node_core::changes::plan::outage_by_override;
 use leasehold_proto::control::override_real_server_request::Word;
@@ -10,7 +12,7 @@ use leasehold_proto::control::{Done, OverrideRealServerRequest};
 use leasehold_raft::state::{Command, State};
 use tonic::Status;
 
-use crate::api::errors::refuse_if;
+use crate::api::errors::refuse_as;
 use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done_if};
 use crate::api::grpc::forwarding::leader::Leaders;
@@ -47,7 +49,8 @@ impl ControlService {
             let is_failed = self.failed_on_holders(&state, real_server);
             let config = &state.config;
             let overrides = &state.overrides;
-            refuse_if(outage_by_override(config, overrides, (real_server, *word), is_failed))?;
+            let outage = outage_by_override(config, overrides, (real_server, *word), is_failed);
+            refuse_as(RefusalCode::Outage, outage)?;
         }
         self.commit_override(&request.author, command, message).await
     }

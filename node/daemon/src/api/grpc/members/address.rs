@@ -6,7 +6,7 @@ use leasehold_model::NodeId;
 use leasehold_proto::control::{ChangeMemberRequest, Done};
 use leasehold_raft::identity::check_address;
 use leasehold_raft::state::{Command, State};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::api::errors::{check_proposal, check_supported, find_node, refuse_if};
 use crate::api::grpc::Reply;
@@ -20,10 +20,6 @@ const RECORDED_WITHIN: Duration = Duration::from_secs(10);
 
 /// The timeout for reaching a member at its old address.
 const REACH_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The error message for a `ChangeMember` request that specifies no change. Do not reword it: it is
-/// compared with the error that an older leader returns.
-pub(super) const UNSPECIFIED: &str = "promote, demote or remove?";
 
 impl ControlService {
     /// Changes a member's address. A reachable member handles the request itself, because no other
@@ -49,8 +45,7 @@ impl ControlService {
             return Ok(done_if(changed, self.wait_until_recorded(node, name, address).await));
         }
         if let Some(mut leader) = self.forwarder.leader().await? {
-            return reply::change(leader.change_member(request).await, "status")
-                .map_err(older_leader);
+            return reply::change(leader.change_member(request).await, "status");
         }
         if let Some(answer) = self.forward_to_member(&state, node, &request).await {
             return answer;
@@ -88,16 +83,4 @@ impl ControlService {
             )
         })
     }
-}
-
-/// Replaces the misleading error of an older leader, which reads an address change as an
-/// unspecified change.
-fn older_leader(status: Status) -> Status {
-    if status.code() == Code::InvalidArgument && status.message() == UNSPECIFIED {
-        return Status::failed_precondition(
-            "the leader's version is too old to change a member's address; upgrade the leader \
-             first",
-        );
-    }
-    status
 }

@@ -12,7 +12,6 @@ use leasehold_raft::leadership::Reason;
 use leasehold_raft::state::{Command, State, WITNESS_REFUSAL, Withdrawal};
 use tonic::Status;
 
-use super::address;
 use crate::api::errors::{find_node, refuse_if};
 use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done, done_if};
@@ -108,7 +107,7 @@ impl ControlService {
             }
             Change::Remove => self.remove(node, &name, author).await,
             Change::Address | Change::Unspecified => {
-                Err(Status::invalid_argument(address::UNSPECIFIED))
+                Err(Status::invalid_argument("promote, demote or remove?"))
             }
         }
     }

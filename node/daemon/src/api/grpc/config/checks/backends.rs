@@ -1,13 +1,12 @@
 //! Checks that every director's kernel has IPVS, if the configuration needs it.
 
-use leasehold_model::{Config, Dataplane, Role};
+use leasehold_model::{Config, Dataplane, RefusalCode, Role};
 use leasehold_node_config::document;
 use leasehold_node_core::lease::leader::Reports;
+use leasehold_proto::refusal::with_code;
 use leasehold_raft::state::State;
+use tonic::Status;
 
-/// The part of the error message between the director's name and the list of settings. The command
-/// line searches for this text, to add line numbers.
-pub const BEYOND_NFTABLES: &str = " has no IPVS, which these settings need:";
 /// The maximum number of settings listed in an error. gRPC clients limit an error to a few
 /// kilobytes.
 const MAX_LISTED: usize = 12;
@@ -22,20 +21,26 @@ pub(crate) fn needs_ipvs(config: &Config) -> bool {
 }
 
 /// Refuses a configuration if it needs IPVS and a director reports a kernel without IPVS.
-pub(crate) fn refuse(config: &Config, state: &State, reports: &Reports) -> Option<String> {
+pub(crate) fn refuse(config: &Config, state: &State, reports: &Reports) -> Result<(), Status> {
     let without = state.members.iter().find(|(node, member)| {
         let report = reports.get(**node);
         member.role == Role::Director
             && report.is_some_and(|report| report.content.ipvs == Some(false))
     });
-    let (_, member) = without?;
-    Some(match unsupported_by_nftables(config) {
-        Some(why) => format!("the kernel of {}{BEYOND_NFTABLES}\n{why}", member.name),
-        None => format!(
-            "the kernel of {} has no IPVS; install the module ip_vs, or set dataplane = \"auto\"",
-            member.name
+    without.map_or(Ok(()), |(_, member)| Err(refusal(config, &member.name)))
+}
+
+fn refusal(config: &Config, director: &str) -> Status {
+    let lack = format!("the kernel of {director} has no IPVS");
+    match unsupported_by_nftables(config) {
+        Some(settings) => with_code(
+            RefusalCode::NeedsIpvs,
+            Status::failed_precondition(format!("{lack}, which these settings need:\n{settings}")),
         ),
-    })
+        None => Status::failed_precondition(format!(
+            "{lack}; install the module ip_vs, or set dataplane = \"auto\""
+        )),
+    }
 }
 
 fn unsupported_by_nftables(config: &Config) -> Option<String> {
@@ -44,4 +49,19 @@ fn unsupported_by_nftables(config: &Config) -> Option<String> {
     let mut lines: Vec<_> = errors.by_ref().take(MAX_LISTED).collect();
     lines.extend(errors.next().map(|_| "and more".to_owned()));
     (!lines.is_empty()).then(|| lines.join("\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::errors::assert_refusal;
+
+    #[test]
+    fn the_first_line_names_the_director_and_the_others_the_settings() {
+        let text = "[[virtual_server]]\naddress = '192.0.2.1:80'\nlb_algo = 'lblc'\n\
+                    [[virtual_server.real_server]]\naddress = '10.0.0.8:80'";
+        let status = refusal(&document::parse_toml("", text).0.unwrap(), "ds1");
+        let words = "the kernel of ds1 has no IPVS, which these settings need:\n";
+        assert_refusal(&status, RefusalCode::NeedsIpvs, words);
+    }
 }

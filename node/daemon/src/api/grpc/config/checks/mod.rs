@@ -1,7 +1,7 @@
 //! Checks a valid configuration against the cluster's members and their reports.
 
 pub(crate) mod addresses;
-pub mod backends;
+pub(crate) mod backends;
 pub(super) mod disk_space;
 pub(super) mod firewalld;
 pub(super) mod forwarding;

@@ -12,7 +12,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tonic::{Code, Status};
 
 use super::{LocalFile, Reading};
-use crate::api::errors::invalid;
+use crate::api::errors::{invalid, reworded};
 use crate::api::grpc::config::ConfigService;
 use crate::api::grpc::config::apply::ClusterChange;
 use crate::api::grpc::config::validate;
@@ -217,10 +217,6 @@ fn report_both(
             Err(reworded(&status, format!("{done}, but the rest failed: {}", status.message())))
         }
     }
-}
-
-fn reworded(status: &Status, message: String) -> Status {
-    Status::with_metadata(status.code(), message, status.metadata().clone())
 }
 
 /// A refusal ends up in the journal, so it shows only values that can't be secret.
