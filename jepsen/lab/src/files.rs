@@ -80,6 +80,11 @@ impl Files {
     /// Gives the calling thread, and the programs that it starts, the host's directories for good.
     pub(crate) fn move_this_thread(&self) -> Result<()> {
         unshare_mounts().map_err(LabError::errno("making a mount namespace"))?;
+        if Sandbox::current().is_none() {
+            // Nobody has logged in to a test's host, so the authors of its changes are the same
+            // whoever runs the test. A kernel without auditing has no such file.
+            drop(fs::write("/proc/thread-self/loginuid", u32::MAX.to_string()));
+        }
         let shared = shared_directories();
         // `/run` is the last, because it hides `self.root`.
         for own in overlaid().iter().chain(&[RUN]).map(Path::new) {

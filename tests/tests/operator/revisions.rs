@@ -94,6 +94,24 @@ fn entry(revision: u64, author: &str, message: &str) -> (u64, String, String) {
 }
 
 #[test]
+fn the_author_is_the_user_who_logged_in_and_not_the_user_that_the_caller_names() -> Result<()> {
+    let session = Session::new()?;
+    let member = session.cluster.member_cli(session.follower()?);
+    let binary = find_binary()?;
+    // The first command is what pam_loginuid does at a login.
+    let script = format!(
+        "echo $(id -u nobody) >/proc/self/loginuid && SUDO_USER=daemon {} --data-dir {} apply {}",
+        binary.display(),
+        member.data_dir.display(),
+        session.file("document", &document(1, "")),
+    );
+    member.host.run("sh", &["-c", &script])?;
+    let author = "uid 0 (root, login nobody)";
+    assert_eq!(session.history(0, &[])?[0]["author"], author);
+    session.cluster.eventually_prints(0, &["events"], author).map(drop)
+}
+
+#[test]
 fn history_diff_and_rollback_survive_a_kill_of_all_daemons() -> Result<()> {
     let mut session = Session::new()?;
     let (leader, follower) = (session.leader()?, session.follower()?);

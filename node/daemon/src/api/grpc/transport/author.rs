@@ -32,7 +32,7 @@ impl Authors {
                     "cannot get the caller's credentials from the socket",
                 ));
             };
-            return Ok(self.user(peer.uid()).await);
+            return Ok(self.describe(peer.uid(), peer.pid().and_then(login_of)).await);
         }
         match request.extensions().get::<Caller>() {
             Some(Caller::Client { name, .. }) => Ok(format!("client {name}")),
@@ -45,18 +45,29 @@ impl Authors {
         }
     }
 
-    /// Formats a user as `uid 0 (root)`, or as `uid 0` if the name is unknown.
-    async fn user(&self, uid: u32) -> String {
+    /// Formats a user as `uid 0 (root)`, and as `uid 0 (root, login ann)` if ann has used sudo.
+    async fn describe(&self, uid: u32, login: Option<u32>) -> String {
+        let mut names = Vec::from_iter(self.name(uid).await);
+        if let Some(login) = login.filter(|login| *login != uid) {
+            let name = self.name(login).await.unwrap_or_else(|| format!("uid {login}"));
+            names.push(format!("login {name}"));
+        }
+        match names.is_empty() {
+            true => format!("uid {uid}"),
+            false => format!("uid {uid} ({})", names.join(", ")),
+        }
+    }
+
+    async fn name(&self, uid: u32) -> Option<String> {
         if let Some(known) = self.known(uid, Instant::now()) {
-            return known;
+            return Some(known);
         }
         // The lookup may block, for example on LDAP.
         let found = tokio::task::spawn_blocking(move || User::from_uid(Uid::from_raw(uid))).await;
-        let Ok(Ok(Some(user))) = found else { return format!("uid {uid}") };
-        let name = format!("uid {uid} ({})", user.name);
+        let name = found.ok()?.ok()??.name;
         let mut users = self.users.lock().unwrap_or_else(PoisonError::into_inner);
         users.insert(uid, (Instant::now(), name.clone()));
-        name
+        Some(name)
     }
 
     fn known(&self, uid: u32, now: Instant) -> Option<String> {
@@ -64,6 +75,13 @@ impl Authors {
         users.retain(|_, (since, _)| now.duration_since(*since) < CACHE_TTL);
         users.get(&uid).map(|(_, name)| name.clone())
     }
+}
+
+/// The user who logged in to start the process. The kernel keeps that across sudo and su, whereas
+/// `SUDO_USER` is only what the caller says. A service has no login.
+fn login_of(pid: i32) -> Option<u32> {
+    let login = std::fs::read_to_string(format!("/proc/{pid}/loginuid")).ok()?;
+    login.parse().ok().filter(|login| *login != u32::MAX)
 }
 
 #[cfg(test)]
@@ -100,10 +118,17 @@ mod tests {
     #[tokio::test]
     async fn a_user_is_named_if_the_uid_is_known() {
         let authors = Authors::default();
-        assert_eq!(authors.user(0).await, "uid 0 (root)");
-        assert_eq!(authors.user(4_000_000_000).await, "uid 4000000000");
+        for (uid, login, expected) in [
+            (0, None, "uid 0 (root)"),
+            (0, Some(0), "uid 0 (root)"),
+            (0, Some(4_000_000_000), "uid 0 (root, login uid 4000000000)"),
+            (4_000_000_000, None, "uid 4000000000"),
+            (4_000_000_000, Some(0), "uid 4000000000 (login root)"),
+        ] {
+            assert_eq!(authors.describe(uid, login).await, expected);
+        }
         let asked = Instant::now();
-        assert_eq!(authors.known(0, asked).as_deref(), Some("uid 0 (root)"));
+        assert_eq!(authors.known(0, asked).as_deref(), Some("root"));
         assert_eq!(authors.known(4_000_000_000, asked), None);
         assert_eq!(authors.known(0, asked + CACHE_TTL), None);
     }
