@@ -92,6 +92,23 @@ const IMPURE: [&str; 16] = [
 const INNER: [&str; 2] = ["HolderCommand", "GrantorCommand"];
 const DRIVE_INNER: [&str; 3] = ["raft/core/", "node/core/", "jepsen/model/src/"];
 
+/// The usual names of the product's messages, and the ways to look at their words. The rule can't see
+/// a message under another name.
+const MESSAGES: [&str; 6] =
+    ["message()", ".message", "reason", "remedy", "refusal", "error.to_string()"];
+const MATCHES: [&str; 7] = [
+    ".contains(",
+    ".starts_with(",
+    ".ends_with(",
+    ".strip_prefix(",
+    ".split_once(",
+    ".find(\"",
+    " == \"",
+];
+/// The first reads the phrases of released versions, and the second the errors of the TOML parser.
+const READ_MESSAGES: [&str; 2] =
+    ["proto/model/src/phrases.rs", "node/config/src/document/syntax.rs"];
+
 const LINES_MAX: usize = 500;
 
 /// Text that no source file may contain, and what to do instead.
@@ -274,6 +291,7 @@ fn source_faults(path: &str, text: &str) -> Vec<String> {
         ));
     }
     let unsafe_belongs_here = path.starts_with("dataplane/fence/") || path.ends_with("/sys.rs");
+    let is_product = !path.starts_with("jepsen/") && !path.starts_with("tests/");
     let mut in_tests = path.contains("/tests/") || path.ends_with("/tests.rs");
     let (mut gated, mut explained) = (false, false);
     for (number, line) in (1..).zip(text.lines()) {
@@ -295,6 +313,14 @@ fn source_faults(path: &str, text: &str) -> Vec<String> {
         if line.contains("expect(unsafe_code") && !unsafe_belongs_here {
             faults.push(format!(
                 "{path}:{number}: unsafe code is only allowed in dataplane/fence or in a sys.rs"
+            ));
+        }
+        let reads =
+            |message: &&str| MATCHES.iter().any(|way| line.contains(&format!("{message}{way}")));
+        if is_product && !in_tests && !READ_MESSAGES.contains(&path) && MESSAGES.iter().any(reads) {
+            faults.push(format!(
+                "{path}:{number}: do not decide by a message's words; give the refusal a \
+                 `RefusalCode`, or the condition a tag or a subject"
             ));
         }
         if line.contains("catch_unwind") && !in_tests && !path.starts_with("jepsen/") {
@@ -416,6 +442,15 @@ mod self_tests {
         let text = "//! A loop.\nuse leasehold_raft::lease::HolderCommand;\n";
         assert_eq!(source_faults("jepsen/sim/src/holding.rs", text).len(), 1);
         assert_eq!(source_faults("node/core/src/lease/member/mod.rs", text).len(), 0);
+    }
+
+    #[test]
+    fn a_decision_by_the_words_of_a_message_is_found() {
+        let text =
+            "//! x\nif first.remedy.contains(\"recover\") {}\nstatus.message().ends_with(X)\n";
+        assert_eq!(source_faults("node/core/src/x.rs", text).len(), 2);
+        assert_eq!(source_faults("proto/model/src/phrases.rs", text).len(), 0);
+        assert_eq!(source_faults("node/core/src/tests.rs", text).len(), 0);
     }
 
     #[test]
