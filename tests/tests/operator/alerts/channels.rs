@@ -12,9 +12,10 @@ use super::{AlertingCluster, NAMES, SERVER, WITHIN, example, put};
 fn every_channel_gets_the_test_the_alert_and_its_end() -> Result<()> {
     let site = AlertingCluster::start()?;
     let (cluster, pipes) = (&site.cluster, Folder::writable());
+    // An alert that did not bring its own end would be resolved before the test sees it.
     fs::write(
         site.folder.join("alertmanager.yml"),
-        "{route: {receiver: a}, receivers: [{name: a}]}",
+        "{global: {resolve_timeout: 1ms}, route: {receiver: a}, receivers: [{name: a}]}",
     )?;
     let _alertmanager = Program::new("alertmanager", "prometheus-alertmanager")
         .args(["--config.file=alertmanager.yml", "--storage.path=.", "--cluster.listen-address="])

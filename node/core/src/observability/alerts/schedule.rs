@@ -19,7 +19,7 @@ const RETRY_REFUSED_AFTER: Duration = Duration::from_secs(300);
 /// The time that the previous sender gets to record its last delivery.
 const TAKE_OVER_AFTER: Duration = Duration::from_secs(3);
 
-/// Alertmanager ends an alert that is not repeated, by default after five minutes.
+/// Alertmanager ends an alert that is not repeated within five minutes.
 const REPEAT_EVERY: Duration = Duration::from_secs(30);
 
 const GIVE_UP_AFTER_MS: u64 = 86_400_000;

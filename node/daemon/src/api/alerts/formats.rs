@@ -15,6 +15,12 @@ const KIND: &str = "CLUSTER";
 /// Discord refuses a longer message. It counts UTF-16 units, which are never more than the bytes.
 const CHAT_BYTES_MAX: usize = 2000;
 
+/// Alertmanager ends an alert that is not repeated within this time, whatever its `resolve_timeout`.
+const FIRES_FOR: Duration = Duration::from_secs(300);
+
+/// Alertmanager ignores an end that lies ahead by its own clock, which may be a little behind.
+const ENDED_BEFORE: Duration = Duration::from_secs(5);
+
 pub(super) fn post(format: PostFormat, message: &Message) -> Post {
     match format {
         PostFormat::Webhook => webhook(message),
@@ -91,10 +97,14 @@ fn alertmanager(message: &Message) -> Post {
     let annotations = json!({
         "summary": message.subject(), "description": message.text, "cluster_name": message.site,
     });
-    let firing = message.firing.iter().chain(&message.also_firing);
-    let firing = firing.map(|labels| json!({ "labels": labels, "annotations": annotations }));
     // Not the message's own time, because a late alert starts when it arrives.
-    let now = humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(unix_ms()));
+    let now = UNIX_EPOCH + Duration::from_millis(unix_ms());
+    let alert = |labels, annotations: &Value, end| {
+        let end = humantime::format_rfc3339_millis(end).to_string();
+        json!({ "labels": labels, "annotations": annotations, "endsAt": end })
+    };
+    let firing = message.firing.iter().chain(&message.also_firing);
+    let firing = firing.map(|labels| alert(labels, &annotations, now + FIRES_FOR));
     let resolved = message.resolved.iter().map(|labels| {
         // While other faults last, the message is about those.
         let annotations = match labels.get("fault").filter(|_| message.firing.is_some()) {
@@ -103,7 +113,7 @@ fn alertmanager(message: &Message) -> Post {
             }
             None => &annotations,
         };
-        json!({ "labels": labels, "annotations": annotations, "endsAt": now.to_string() })
+        alert(labels, annotations, (now - ENDED_BEFORE).max(UNIX_EPOCH))
     });
     Post {
         path: "/api/v2/alerts",
