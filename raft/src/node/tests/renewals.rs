@@ -28,6 +28,7 @@ pub(super) fn spawn(raft: RaftNode, wires: Arc<Wires>, ttl: Duration) -> JoinHan
     renewals.record();
     tokio::spawn(async move {
         loop {
+            // Sleeps between two renewals, as a daemon does.
             tokio::time::sleep(INTERVAL).await;
             renewals.record();
         }
