@@ -106,4 +106,25 @@ mod tests {
             assert_eq!(Vec::from_iter(decode(all[0].vip, &bytes[..bytes.len() - 1])), all[..1]);
         }
     }
+
+    #[test]
+    fn fuzzed_lists_give_their_whole_entries_and_nothing_else() {
+        for (vip, client, entry_bytes) in
+            [("10.0.0.1:80", "10.0.0.2:256", 8), ("[fd00::1]:80", "[fd00::2]:256", 20)]
+        {
+            let known = connection(vip, client);
+            let check = |bytes: &[u8]| {
+                let list = Vec::from_iter(decode(known.vip, bytes));
+                let rest = bytes.len() % entry_bytes;
+                assert_eq!(encode(&list), bytes[..bytes.len() - rest]);
+                for connection in list {
+                    let addresses = Sum::default().octets(known.vip).octets(connection.client);
+                    let sum = addresses.add(&[0, 6, 0, 20]).add(&connection.segment(Tickle::Ack));
+                    assert_eq!(sum.finish(), 0);
+                }
+                rest == 0
+            };
+            leasehold_random::fuzz::run(&[encode(&[known]), encode(&[known; 5])], |_| {}, check);
+        }
+    }
 }

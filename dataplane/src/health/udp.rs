@@ -122,4 +122,18 @@ mod tests {
         }
         assert!(passes("a1", (0, 4), &[]), "an empty one is one");
     }
+
+    #[test]
+    fn fuzzed_replies_pass_only_with_their_length_and_prefix() {
+        let reply = UdpReply { begins: begins("a1xxb"), min_length: 3, max_length: 24 };
+        let from = "192.0.2.1:53".parse().unwrap();
+        let check = |bytes: &[u8]| {
+            let result = check_reply(from, &reply, bytes);
+            let is_good = bytes.len() <= 24 && matches!(bytes, [0xa1, _, 0xb0..=0xbf, ..]);
+            assert_eq!(result.is_ok(), is_good);
+            assert!(result.err().is_none_or(|error| error.to_string().len() < 120));
+            is_good
+        };
+        leasehold_random::fuzz::run(&[b"\xa1\0\xb2 all is well".to_vec()], |_| {}, check);
+    }
 }

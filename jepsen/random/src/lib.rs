@@ -1,6 +1,8 @@
 //! The random number generator of all tests. A seed gives the same numbers in every version, so a
 //! failed run can be repeated from its seed. Library generators do not guarantee that.
 
+pub mod fuzz;
+
 use std::time::Duration;
 
 /// A SplitMix64 generator. Every seed works, including zero.

@@ -1,7 +1,9 @@
-//! Tests of frame encoding: golden bytes and round trips.
+//! Tests of frame encoding: golden bytes, round trips and fuzzing.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
+use leasehold_model::NodeId;
+use leasehold_random::fuzz;
 use proptest::prelude::*;
 
 use super::*;
@@ -116,16 +118,53 @@ proptest! {
     fn advertisements_round_trip(na in advertisement(), tags in tags()) {
         prop_assert_eq!(Nd::parse(&tagged(&na.frame(), tags)), Some(Nd::Advertisement(na)));
     }
+}
 
-    #[test]
-    fn no_bytes_make_a_decoder_panic(bytes in prop::collection::vec(any::<u8>(), 0..128)) {
-        let _ = Arp::parse(&bytes);
-        let _ = Nd::parse(&bytes);
-    }
+#[test]
+fn fuzzed_hellos_are_refused_or_encode_to_the_same_fields() {
+    let hello = Hello { cluster: mark_of("cluster"), director: NodeId(70_003), start: 80_000 };
+    let check = |frame: &[u8]| {
+        let Some(hello) = Hello::parse(frame) else { return false };
+        let fields = MARK_AT as usize..60;
+        assert_eq!(hello.frame(MAC)[fields.clone()], frame[fields]);
+        true
+    };
+    fuzz::run(&[hello.frame(MAC)], |_| {}, check);
+}
 
-    #[test]
-    fn no_truncation_makes_a_decoder_panic(na in advertisement(), arp in arp(), len in 0usize..86) {
-        let _ = Nd::parse(&na.frame()[..len]);
-        let _ = Arp::parse(&arp.frame()[..len.min(42)]);
-    }
+/// Corrects the IPv6 length and the checksum of neighbour discovery.
+fn repair(frame: &mut [u8]) -> Option<()> {
+    let (header, packet) = Ethernet::parse(frame)?;
+    let address = |at: usize| Some(Ipv6Addr::from(*packet.get(at..)?.first_chunk::<16>()?));
+    let body = packet.get(44..).filter(|_| header.protocol == ethernet::IPV6)?;
+    let packet = nd::packet(address(8)?, address(24)?, packet[40], body);
+    frame.copy_from_slice(&header.frame(&packet));
+    Some(())
+}
+
+#[test]
+fn fuzzed_arp_and_neighbour_discovery_are_refused_or_encode_to_the_same_message() {
+    let ipv4 = Ipv4Addr::new(192, 0, 2, 1);
+    let ipv6 = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1);
+    let plain = [
+        Arp::gratuitous(ipv4, MAC).frame(),
+        Arp::gratuitous_reply_frame(ipv4, MAC),
+        Advertisement::unsolicited(ipv6, MAC, true).frame(),
+        Solicitation { source: ipv6, source_mac: MAC, target: ipv6 }.frame(),
+    ];
+    let in_vlan = plain.each_ref().map(|frame| tagged(frame, vec![Tag::vlan(7)]));
+    let check = |frame: &[u8]| {
+        let Some((header, payload)) = Ethernet::parse(frame) else { return false };
+        assert_eq!(header.frame(payload), frame);
+        let arp = Arp::parse(frame).inspect(|arp| assert!(payload.starts_with(&arp.packet())));
+        let nd = Nd::parse(frame).inspect(|nd| {
+            let again = match nd {
+                Nd::Solicitation(solicitation) => solicitation.frame(),
+                Nd::Advertisement(advertisement) => advertisement.frame(),
+            };
+            assert_eq!(Nd::parse(&again), Some(*nd));
+        });
+        arp.is_some() || nd.is_some()
+    };
+    fuzz::run(&[plain, in_vlan].concat(), |frame| _ = repair(frame), check);
 }

@@ -194,6 +194,7 @@ mod tests {
     use std::collections::VecDeque;
     use std::net::SocketAddr;
     use std::pin::Pin;
+    use std::sync::LazyLock;
     use std::task::{Context, Poll};
 
     use leasehold_model::{HttpCheck, Pattern, Url};
@@ -202,16 +203,22 @@ mod tests {
     use super::*;
 
     /// A mock server that sends these pieces, then fails with the given error or closes.
-    struct Script(VecDeque<&'static [u8]>, Option<io::ErrorKind>);
+    struct Script<'a>(VecDeque<&'a [u8]>, Option<io::ErrorKind>);
 
-    impl AsyncRead for Script {
+    impl AsyncRead for Script<'_> {
         fn poll_read(
             mut self: Pin<&mut Self>,
             _: &mut Context<'_>,
             buffer: &mut ReadBuf<'_>,
         ) -> Poll<io::Result<()>> {
             match (self.0.pop_front(), self.1) {
-                (Some(piece), _) => buffer.put_slice(piece),
+                (Some(piece), _) => {
+                    let (fits, rest) = piece.split_at(piece.len().min(buffer.remaining()));
+                    buffer.put_slice(fits);
+                    if !rest.is_empty() {
+                        self.0.push_front(rest);
+                    }
+                }
                 (None, Some(kind)) => return Poll::Ready(Err(kind.into())),
                 (None, None) => {}
             }
@@ -219,7 +226,7 @@ mod tests {
         }
     }
 
-    impl AsyncWrite for Script {
+    impl AsyncWrite for Script<'_> {
         fn poll_write(
             self: Pin<&mut Self>,
             _: &mut Context<'_>,
@@ -237,10 +244,7 @@ mod tests {
         }
     }
 
-    fn ask(
-        pieces: impl IntoIterator<Item = &'static [u8]>,
-        end: Option<io::ErrorKind>,
-    ) -> Result<(), HttpFault> {
+    fn page() -> Page {
         let pattern = Pattern {
             regex: "^all is well$".to_owned(),
             no_match: false,
@@ -249,10 +253,17 @@ mod tests {
         };
         let url = Url { path: "/".to_owned(), regex: Some(pattern), ..Url::default() };
         let address = SocketAddr::from(([192, 0, 2, 1], 80));
-        let page = Page::new(&url, &HttpCheck::default(), address, None);
+        Page::new(&url, &HttpCheck::default(), address, None)
+    }
+
+    fn ask<'a>(
+        pieces: impl IntoIterator<Item = &'a [u8]>,
+        end: Option<io::ErrorKind>,
+    ) -> Result<(), HttpFault> {
+        static PAGE: LazyLock<Page> = LazyLock::new(page);
         let mut script = Script(pieces.into_iter().collect(), end);
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-        runtime.block_on(exchange(&mut script, b"GET", &page))
+        runtime.block_on(exchange(&mut script, b"GET", &PAGE))
     }
 
     const ANSWERS: [&[u8]; 4] = [
@@ -284,5 +295,22 @@ mod tests {
         assert!(matches!(cut, HttpFault::Truncated), "{cut:?}");
         let reset = ask([ANSWERS[2]], Some(io::ErrorKind::ConnectionReset)).expect_err("broken");
         assert!(matches!(reset, HttpFault::Broken(_)), "{reset:?}");
+    }
+
+    #[test]
+    fn fuzzed_responses_pass_or_fail_however_they_are_split() {
+        let chunked =
+            b"HTTP/1.1 200 OK\r\nServer: nginx\r\nTransfer-Encoding: gzip, chunked\r\n\r\n\
+            4;x=y\r\nall \r\n7\r\nis well\r\n0\r\nExpires: never\r\n\r\n";
+        let valid = ANSWERS.into_iter().chain([chunked.as_slice()]).map(Vec::from);
+        let check = |bytes: &[u8]| {
+            let whole = ask([bytes], None);
+            for size in [1, 7] {
+                let split = ask(bytes.chunks(size), None);
+                assert_eq!(split.is_ok(), whole.is_ok(), "{size}: {split:?}, whole: {whole:?}");
+            }
+            whole.is_ok()
+        };
+        leasehold_random::fuzz::run(&Vec::from_iter(valid), |_| {}, check);
     }
 }

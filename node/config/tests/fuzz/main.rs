@@ -20,6 +20,7 @@ use std::time::Duration;
 use leasehold_node_config::keepalived::{self, Included, Includes, Source};
 use leasehold_node_config::{Diagnostic, document};
 use leasehold_random::Random;
+use leasehold_random::fuzz::setting;
 use measure::{Records, Watchdog, peak, spent};
 use mutate::Texts;
 
@@ -86,10 +87,6 @@ fn run(texts: &Texts, text: &str, toml: bool) {
     }
 }
 
-fn number(name: &str) -> Option<u64> {
-    std::env::var(name).ok()?.parse().ok()
-}
-
 /// The result and cost of one input.
 struct Outcome {
     panicked: bool,
@@ -114,8 +111,8 @@ fn no_mutation_breaks_a_parser() {
         assert!(!panicked);
         return;
     }
-    let seed = number("FUZZ_SEED").unwrap_or(1);
-    let long = number("FUZZ_SECONDS");
+    let seed = setting("FUZZ_SEED").unwrap_or(1);
+    let long = setting("FUZZ_SECONDS");
     let limit = Duration::from_secs(long.unwrap_or(4));
     let folder = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join(format!("fuzz-{seed}"));
     let mut random = Random::new(seed);

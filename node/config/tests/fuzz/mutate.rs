@@ -5,7 +5,7 @@ use std::fs;
 use std::path::Path;
 
 use leasehold_node_config::keepalived;
-use leasehold_random::Random;
+use leasehold_random::{Random, fuzz};
 
 /// Fragments that expand enormously, leave something unclosed, or are special to a parser.
 const BOMBS: [&str; 24] = [
@@ -83,13 +83,9 @@ impl Texts {
         let at = random.below(text.len());
         let end = (at + random.below(40)).min(text.len());
         match random.below(12) {
-            0 if !text.is_empty() => {
-                text[at] = u8::try_from(random.below(256)).unwrap_or(b'{');
-            }
-            1 => drop(text.drain(at..end)),
-            2 => {
-                let copy = text[at..end].repeat(1 + random.below(5));
-                text.splice(at..at, copy);
+            0..=2 => {
+                let other = &texts[random.below(texts.len())];
+                fuzz::mutate(random, &mut text, other.as_bytes());
             }
             3 => insert(&mut text, at, random.pick(&BOMBS)),
             4 => {

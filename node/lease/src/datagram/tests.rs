@@ -1,9 +1,13 @@
 //! Tests that only a whole, authentic datagram opens.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::BootNanos;
-use leasehold_raft::lease::{Clearance, RenewalId};
+use leasehold_node_core::lease::renewals::Renewals;
+use leasehold_raft::lease::{Clearance, Profile, RenewalId, Timing};
+use leasehold_raft::state::{Command, Entry, State};
+use leasehold_random::fuzz;
 use proptest::prelude::*;
 
 use super::*;
@@ -80,15 +84,73 @@ proptest! {
             prop_assert_eq!(open(&sealed, &secret), Some(datagram));
         }
     }
+}
 
-    #[test]
-    fn random_bytes_never_open_and_never_panic_the_parser(kind in 0..4_u8, body: Vec<u8>) {
-        let secret = Secret::draw();
-        let from = if kind == PROMISE { VOTER } else { HOLDER };
-        let mut bytes = [&[VERSION, kind][..], &from.0.to_be_bytes(), &body].concat();
-        prop_assert_eq!(open(&bytes, &secret), None);
-        // With a valid tag, the bytes reach the parser.
-        bytes.extend(&key(&secret).sign(&bytes)[..TAG_BYTES]);
-        prop_assert!(open(&bytes, &secret).is_none_or(|datagram| datagram.from == from));
+/// The tag that the owner of the sender's key would give `signed`.
+fn tag(signed: &[u8], secret: &Secret) -> Option<[u8; TAG_BYTES]> {
+    let from = NodeId(u64::from_be_bytes(*signed.get(2..)?.first_chunk()?));
+    let key = if signed[1] == RENEWAL { Key::new(&secret.key_of(from)) } else { key(secret) };
+    key.sign(signed).first_chunk().copied()
+}
+
+/// The state of a new cluster whose founder needs both senders for a quorum.
+fn founded() -> Arc<State> {
+    let mut state = State::default();
+    let found =
+        Command::Found { cluster: "c".to_owned(), name: "ds1".to_owned(), address: String::new() };
+    for (index, command) in (1..).zip([found, Command::RenewWithVoters]) {
+        state.apply(index, &Entry { at_unix_ms: 0, command });
     }
+    state.apply_voters(3, vec![[NodeId(1), VOTER].into(), [NodeId(1), HOLDER].into()]);
+    Arc::new(state)
+}
+
+/// Hands an opened datagram to the founder, whose arithmetic must cope with any numbers.
+fn deliver(Datagram { from, message, .. }: &Datagram, state: &Arc<State>) {
+    let now = BootNanos(1_000_000_000);
+    let timing = Timing::profile(Profile::Default);
+    let mut renewals = Renewals::start((NodeId(1), 0), state, timing, now).unwrap();
+    match message {
+        Message::Renewal(renewal) => {
+            let promise = renewals.handle_renewal(*from, renewal, now);
+            assert!(promise.is_none_or(|promise| promise.renewal == renewal.id));
+        }
+        Message::Promise(promise) => {
+            renewals.handle_promise(*from, promise, now);
+            assert!(renewals.liveness(now).cleared <= state.applied);
+        }
+    }
+    renewals.poll_renewal(true, now).unwrap();
+    assert!(renewals.poll_timeout(now) > now);
+    assert!(!renewals.liveness(now).has_quorum);
+}
+
+#[test]
+fn fuzzed_datagrams_open_only_with_their_tag_and_seal_to_the_same_message() {
+    let secret = Secret(Key::new(b"the same in every run"));
+    let state = founded();
+    let valid = [
+        renewal([1, 2, 3, 3, 3], &[]),
+        renewal([u64::MAX; 5], &[6, 9, u64::MAX]),
+        promise([0, 1_000_000_000, 3, 3, 3]),
+        promise([u64::MAX; 5]),
+    ];
+    let repair = |bytes: &mut [u8]| {
+        if let Some((signed, old)) = bytes.split_last_chunk_mut() {
+            *old = tag(signed, &secret).unwrap_or(*old);
+        }
+    };
+    let check = |bytes: &[u8]| {
+        let key_from = |node| (node == VOTER).then(|| key(&secret));
+        let Some((datagram, key)) = Datagram::open(bytes, &secret, key_from) else { return false };
+        let (signed, found) = bytes.split_last_chunk().unwrap();
+        assert_eq!(tag(signed, &secret), Some(*found));
+        deliver(&datagram, &state);
+        let again = datagram.seal(&key);
+        // Each suspect gets a time, even if the sender has left it out.
+        assert!(again.len() <= bytes.len() * 2);
+        assert_eq!(open(&again, &secret), Some(datagram));
+        true
+    };
+    fuzz::run(&valid.map(|datagram| datagram.seal(&key(&secret))), repair, check);
 }

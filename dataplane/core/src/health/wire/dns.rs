@@ -258,12 +258,23 @@ mod tests {
             prop_assert_eq!(question.classify(id, &answer), Message::Answer(Code(code)));
             prop_assert_eq!(question.classify(id.wrapping_add(1), &answer), Message::Unrelated);
         }
+    }
 
-        #[test]
-        fn random_bytes_are_not_a_response(bytes in prop::collection::vec(any::<u8>(), 0..600), id: u16) {
-            // An error response without a question is valid, so skip noise of that shape.
-            prop_assume!(bytes.get(4..6) != Some(&[0, 0]));
-            prop_assert_eq!(question().classify(id, &bytes), Message::Unrelated);
-        }
+    #[test]
+    fn fuzzed_messages_answer_only_with_the_id_and_the_question_or_an_error() {
+        let record = b"\xc0\x0c\0\x01\0\x01\0\0\0\x3c\0\x04\xc0\0\x02\x01".to_vec();
+        let without_question = b"\xbe\xef\x81\x81\0\0\0\0\0\0\0\0".to_vec();
+        let valid = [[reply(0x8180), record].concat(), reply(0x8183), without_question];
+        let query = question();
+        let check = |message: &[u8]| {
+            let Message::Answer(code) = query.classify(ID, message) else { return false };
+            assert_eq!(message[..2], ID.to_be_bytes());
+            assert_eq!((message[2] >> 3, message[3] & 0xf), (0b1_0000, code.0));
+            assert!(
+                !code.is_good() || message[HEADER..].to_ascii_lowercase().starts_with(&query.0)
+            );
+            true
+        };
+        leasehold_random::fuzz::run(&valid, |_| {}, check);
     }
 }

@@ -92,8 +92,6 @@ pub fn without_ip_header(packet: &[u8]) -> Option<&[u8]> {
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
 
     fn echo(family: Family) -> Echo {
@@ -164,12 +162,24 @@ mod tests {
         assert_eq!(without_ip_header(&[]), None);
     }
 
-    proptest! {
-        #[test]
-        fn random_bytes_are_not_a_reply(bytes in prop::collection::vec(any::<u8>(), 0..64)) {
-            prop_assert!(!echo(Family::V4).is_answered_by(&bytes));
-            prop_assert!(!echo(Family::V6).is_answered_by(&bytes));
-            let _ = without_ip_header(&bytes);
+    #[test]
+    fn fuzzed_packets_answer_an_echo_only_with_its_fields() {
+        for family in [Family::V4, Family::V6] {
+            let echo = echo(family);
+            let good = reply(&echo);
+            let valid =
+                [5, 7].map(|words| [vec![0x40 | words; usize::from(words) * 4], reply(&echo)]);
+            let check = |packet: &[u8]| {
+                let Some(message) = without_ip_header(packet) else { return false };
+                assert!(message.len() + 20 <= packet.len());
+                let is_answer = echo.is_answered_by(message);
+                let has_fields =
+                    message.starts_with(&good[..2]) && message.get(4..) == Some(&good[4..]);
+                assert_eq!(is_answer, has_fields);
+                assert!(!(is_answer && echo.is_quoted_by(message)));
+                is_answer
+            };
+            leasehold_random::fuzz::run(&valid.map(|parts| parts.concat()), |_| {}, check);
         }
     }
 }

@@ -192,12 +192,27 @@ mod tests {
                 }
             }
         }
+    }
 
-        #[test]
-        fn any_bytes_are_read_without_a_panic(bytes in prop::collection::vec(any::<u8>(), 0..2000)) {
-            let mut reply = ReplyParser::default();
-            let _ = reply.handle_bytes(&bytes);
-            prop_assert!(reply.line.len() <= LINE_MAX);
-        }
+    #[test]
+    fn fuzzed_replies_are_bounded_printable_and_the_same_byte_for_byte() {
+        let valid = ["220 mx1 ESMTP\r\n", "250-mx1\r\n250-SIZE 1000\r\n250 OK\r\n", "221\n"];
+        let check = |bytes: &[u8]| {
+            let whole = ReplyParser::default().handle_bytes(bytes);
+            let mut parser = ReplyParser::default();
+            let slowly = bytes.chunks(1).find_map(|byte| parser.handle_bytes(byte).transpose());
+            assert_eq!(slowly.transpose(), whole);
+            assert!(parser.line.len() <= LINE_MAX && parser.lines <= LINES_MAX);
+            let text = match &whole {
+                Ok(Some(reply)) => reply.text.clone(),
+                Ok(None) => parser.unfinished().unwrap_or_default(),
+                Err(error) => error.to_string(),
+            };
+            assert!(text.len() < 1000 && !text.contains(char::is_control), "{text}");
+            let Ok(Some(reply)) = whole else { return false };
+            assert!(bytes.starts_with(format!("{:03}", reply.status).as_bytes()));
+            true
+        };
+        leasehold_random::fuzz::run(&valid.map(Vec::from), |_| {}, check);
     }
 }

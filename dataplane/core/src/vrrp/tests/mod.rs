@@ -1,5 +1,6 @@
 //! Tests with adverts derived from the RFCs, captured from keepalived, random and malformed.
 
+mod fuzz;
 mod golden;
 mod property;
 mod router;
