@@ -53,10 +53,9 @@ impl Restarted {
     }
 }
 
+/// No lease needs to be waited out: each holder ends its own by its start.
 fn all_members_serve(release: &str) -> Result<()> {
-    let waited = Restarted::new(release, &[0, 1, 2])?.served_by([0, 1])?;
-    eprintln!("{release}: served after {waited:?}");
-    Ok(())
+    Restarted::new(release, &[0, 1, 2])?.served_by([0, 1]).map(drop)
 }
 
 #[test]
@@ -94,4 +93,45 @@ fn the_data_of_0_2_0_is_served_without_a_lost_holder_once_its_lease_is_over() ->
     let [_, waited] = Restarted::new("0.2.0", &[0, 2])?.served_by([0, 0])?;
     assert!(waited >= TTL, "ds2 might have answered for {TTL:?}, but ds1 did after {waited:?}");
     Ok(())
+}
+
+/// Starts ds1 and ds3 without ds2, and follows the advice of `status`.
+fn serves_after_the_printed_removal(release: &str) -> Result<()> {
+    let mut restarted = Restarted::new(release, &[0, 2])?;
+    let Restarted { cluster, observer, .. } = &restarted;
+    // The mere end of the old leases lets nobody serve.
+    observer.wait_for_outage(VIPS[1], TTL * 2, SOON)?;
+    let names_only_ds2 = |status: &Result<String>| {
+        let lines = status.iter().flat_map(|status| status.lines());
+        let found: Vec<_> = lines.filter(|line| line.ends_with("[member_too_old]")).collect();
+        matches!(found[..], [line] if line.contains("ds2: "))
+    };
+    cluster.eventually(
+        "the condition on ds3",
+        || cluster.cli(2, &["status"]),
+        names_only_ds2,
+    )??;
+    let status =
+        cluster.eventually("the condition", || cluster.cli(0, &["status"]), names_only_ds2)??;
+    let seen = observer.snapshot();
+    assert_eq!(VIPS.map(|vip| seen.last_reply(vip)), [None, None]);
+
+    let line = status.lines().find(|line| line.ends_with("[member_too_old]")).expect("the line");
+    let command = line.split('`').find_map(|part| part.strip_prefix("leasehold "));
+    let words: Vec<_> = command.expect("a command").split(' ').collect();
+    restarted.started_ns = now_ns();
+    restarted.cluster.cli(0, &words)?;
+    let [_, waited] = restarted.served_by([0, 0])?;
+    assert!(waited >= TTL, "ds2 might have answered for {TTL:?}, but ds1 did after {waited:?}");
+    Ok(())
+}
+
+#[test]
+fn the_data_of_0_1_0_is_served_once_a_lost_holder_is_removed_and_waited_out() -> Result<()> {
+    serves_after_the_printed_removal("0.1.0")
+}
+
+#[test]
+fn the_data_of_a_later_build_of_0_1_0_is_served_once_a_lost_holder_is_removed() -> Result<()> {
+    serves_after_the_printed_removal("0.1.0-ca77a2e")
 }

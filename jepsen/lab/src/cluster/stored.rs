@@ -18,17 +18,15 @@ impl Cluster {
         let mut cluster = Cluster::without_members(&plan)?;
         let archive = archive.display().to_string();
         let directory = cluster.directory.join(".").display().to_string();
+        run("tar", &["-xzf", &archive, "-C", &directory])?;
+        let stored = fs::metadata(cluster.directory.join("ds1/node.json"));
+        let stored = stored.and_then(|file| file.modified()).map_err(LabError::system(archive))?;
+        let age = i64::try_from(stored.elapsed().unwrap_or_default().as_secs()).unwrap_or_default();
         for nth in 1..=plan.directors {
-            let name = format!("ds{nth}");
-            let index = cluster.add_host(&name, "director")?;
-            run("tar", &["-xzf", &archive, "-C", &directory, &name])?;
-            let node = &cluster.nodes[index];
-            let stored = fs::metadata(node.data_dir.join("node.json")).and_then(|it| it.modified());
-            let age = stored.map_err(LabError::system(&archive))?.elapsed().unwrap_or_default();
-            if let Some(clock) = &node.wall_clock {
-                // The member wrote its last entry within a minute of that file.
-                let seconds = i64::try_from(age.as_secs()).unwrap_or_default() - 60;
-                clock.shift(-seconds * 1_000_000_000)?;
+            let index = cluster.add_host(&format!("ds{nth}"), "director")?;
+            if let Some(clock) = &cluster.nodes[index].wall_clock {
+                // The members wrote their last entries within a minute of that file.
+                clock.shift((60 - age) * 1_000_000_000)?;
             }
         }
         Ok(cluster)
