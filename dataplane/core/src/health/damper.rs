@@ -47,12 +47,12 @@ impl Damper {
             return;
         }
         self.falls.push_back(now);
-        let window = millis(self.damping.window_ms);
+        let window = Duration::from_millis(self.damping.window_ms.into());
         self.falls.retain(|fall| now.since(*fall) <= window);
         let too_many = self.falls.len() > self.flaps();
         self.trim_falls();
         if too_many || self.until.is_some() {
-            self.until = Some(now.after(millis(self.damping.hold_ms)));
+            self.until = Some(now.after(Duration::from_millis(self.damping.hold_ms.into())));
         }
     }
 
@@ -81,8 +81,4 @@ impl Damper {
         let surplus = self.falls.len().saturating_sub(most);
         self.falls.drain(..surplus);
     }
-}
-
-fn millis(ms: u32) -> Duration {
-    Duration::from_millis(u64::from(ms))
 }

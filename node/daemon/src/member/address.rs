@@ -42,7 +42,8 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 pub(crate) struct Handle {
     orders: mpsc::Sender<ListenRequest>,
-    listening: watch::Receiver<Vec<SocketAddr>>,
+    /// The socket addresses that this node listens on, except for those that it has moved away from.
+    pub(crate) listening: watch::Receiver<Vec<SocketAddr>>,
 }
 
 #[derive(Debug)]
@@ -52,11 +53,6 @@ struct ListenRequest {
 }
 
 impl Handle {
-    /// The socket addresses that this node listens on, except for those that it has moved away from.
-    pub(crate) fn listening(&self) -> watch::Receiver<Vec<SocketAddr>> {
-        self.listening.clone()
-    }
-
     /// Makes this node listen on `address` too. Returns when it is listening and has saved the
     /// address.
     pub(crate) async fn listen(&self, address: String) -> anyhow::Result<()> {

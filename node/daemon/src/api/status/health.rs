@@ -30,7 +30,7 @@ impl View {
         let expiry = self.identity.expiry();
         let now = SystemTime::now();
         let leadership = self.raft.leadership().borrow().clone();
-        let address = self.address.listening().borrow().first().map(ToString::to_string);
+        let address = self.address.listening.borrow().first().map(ToString::to_string);
         let is_removed = *self.raft.removed().borrow();
         let member = MemberView {
             name: &self.name,

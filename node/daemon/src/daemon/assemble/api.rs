@@ -121,7 +121,7 @@ impl Daemon {
     ) -> (ControlService, watch::Sender<bool>) {
         let Self { raft, dialer, .. } = self;
         let (ending, ends) = watch::channel(false);
-        let seats = Arc::new(Semaphore::new(MAX_WATCHERS));
+        let permits = Arc::new(Semaphore::new(MAX_WATCHERS));
         let peers = view.peers.clone();
         let forwarder = Forwarder { view: view.clone() };
         let timing = ClusterTiming {
@@ -148,7 +148,7 @@ impl Daemon {
             pace: self.pace.clone(),
         };
         let control = ControlService {
-            watching: Watchers { state: raft.state(), stopping: ends, permits: seats },
+            watching: Watchers { state: raft.state(), stopping: ends, permits },
             alerts: AlertSender { view: view.clone(), delivery: self.delivery.clone() },
             raft: raft.clone(),
             view,

@@ -222,7 +222,7 @@ impl Daemon {
     fn to_voters(&self, address: &address::Handle) -> (ToVoters<Sockets>, VoterCalls) {
         let Self { channels, raft, dialer, .. } = self;
         let links = (self.settings.role == Role::Director).then(|| channels.links.reader());
-        let sockets = Sockets::new(raft.clone(), dialer.clone(), address.listening(), links);
+        let sockets = Sockets::new(raft.clone(), dialer.clone(), address.listening.clone(), links);
         let (to_voters, calls, channels) =
             ToVoters::new(raft.clone(), dialer.clone(), sockets, channels.paths.writer());
         let Settings { name, incarnation, .. } = self.settings.clone();

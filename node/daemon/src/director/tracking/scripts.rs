@@ -77,7 +77,7 @@ impl Scripts {
         self.running.retain(|name, _| followed.scripts.contains_key(name));
         for name in followed.scripts.keys() {
             let Some(script) = config.scripts.get(name) else { continue };
-            let interval = millis(script.interval_ms.max(INTERVAL_MIN_MS));
+            let interval = Duration::from_millis(script.interval_ms.max(INTERVAL_MIN_MS).into());
             let job = job(script, config, director);
             let known = self.running.get(name);
             if known.is_some_and(|known| known.job == job && known.interval == interval) {
@@ -146,7 +146,7 @@ impl Scripts {
         }
         let good = ended == Ended::Exited(0);
         tracing::debug!(script = %name, ?ended, "a script ended");
-        let timeout = millis(script.timeout_ms.unwrap_or(script.interval_ms));
+        let timeout = Duration::from_millis(script.timeout_ms.unwrap_or(script.interval_ms).into());
         running.steadiness.handle_run(good, running.interval + timeout, now);
         if running.streak.handle_result(good, script.rise, script.fall) {
             if good {
@@ -200,7 +200,9 @@ pub(super) fn job(
     config: &Config,
     director: &str,
 ) -> Result<Job, WordsError> {
-    let timeout = millis(script.timeout_ms.unwrap_or(script.interval_ms).max(INTERVAL_MIN_MS));
+    let timeout = Duration::from_millis(
+        script.timeout_ms.unwrap_or(script.interval_ms).max(INTERVAL_MIN_MS).into(),
+    );
     Job::new(&script.at(director), &config.global.alerts, Vec::new(), timeout)
 }
 
@@ -253,8 +255,4 @@ async fn repeat(
             }
         }
     }
-}
-
-fn millis(ms: u32) -> Duration {
-    Duration::from_millis(u64::from(ms))
 }
