@@ -154,7 +154,7 @@ fn every_kind_of_packet_to_a_closed_vip_is_dropped() {
     let question = client.arp_request(VIP);
     let (header, payload) = Ethernet::parse(&question).unwrap();
     let service = Tag { service: true, control: 5 };
-    for tags in [vec![], vec![Tag::vlan(5)], vec![service, Tag::vlan(6)]] {
+    for tags in [vec![], vec![tag(5)], vec![service, tag(6)]] {
         client.send(&Ethernet { tags, ..header.clone() }.frame(payload));
     }
     assert_eq!(dropped().arp, 3);
@@ -165,7 +165,7 @@ fn every_kind_of_packet_to_a_closed_vip_is_dropped() {
     }
     let whole = ipv4(&client, VIP, 0);
     let (header, payload) = Ethernet::parse(&whole).unwrap();
-    client.send(&Ethernet { tags: vec![Tag::vlan(9)], ..header }.frame(payload));
+    client.send(&Ethernet { tags: vec![tag(9)], ..header }.frame(payload));
     assert_eq!(dropped().ipv4, 4);
 
     // A neighbour solicitation after hop-by-hop options, after destination options, and in a first
@@ -233,8 +233,8 @@ fn no_packet_leaves_from_a_closed_vip() {
     let with_tags = |tags| Ethernet { tags, ..header.clone() }.frame(payload);
     for frame in [
         announcement(VIP.into(), director.mac, false),
-        with_tags(vec![Tag::vlan(5)]),
-        with_tags(vec![Tag::vlan(5), Tag::vlan(6)]),
+        with_tags(vec![tag(5)]),
+        with_tags(vec![tag(5), tag(6)]),
         announcement(VIP6.into(), director.mac, false),
     ] {
         assert!(!director.offer(&frame), "{frame:x?}");
@@ -283,7 +283,7 @@ fn a_link_local_vip_is_separate_on_each_link() {
     let (header, packet) = Ethernet::parse(&question).unwrap();
     for (vlan, more) in [(7, 0), (0, 1)] {
         let before = dropped();
-        clients[0].send(&Ethernet { tags: vec![Tag::vlan(vlan)], ..header.clone() }.frame(packet));
+        clients[0].send(&Ethernet { tags: vec![tag(vlan)], ..header.clone() }.frame(packet));
         assert_eq!(dropped() - before, more, "VLAN {vlan}");
     }
 }
@@ -321,4 +321,9 @@ fn vips_are_set_by_difference_and_follow_their_group() {
     for number in 0..20_000 {
         gate.open_each([(GroupId(number), BootNanos(1))]).unwrap();
     }
+}
+
+/// An 802.1Q tag with priority 0.
+fn tag(vlan: u16) -> Tag {
+    Tag { service: false, control: vlan }
 }

@@ -34,12 +34,6 @@ pub struct Tag {
 }
 
 impl Tag {
-    /// An 802.1Q tag with this VLAN ID and priority 0.
-    #[must_use]
-    pub fn vlan(number: u16) -> Self {
-        Self { service: false, control: number & 0x0fff }
-    }
-
     fn protocol(self) -> u16 {
         if self.service { PROVIDER } else { CUSTOMER }
     }

@@ -152,7 +152,8 @@ fn fuzzed_arp_and_neighbour_discovery_are_refused_or_encode_to_the_same_message(
         Advertisement::unsolicited(ipv6, MAC, true).frame(),
         Solicitation { source: ipv6, source_mac: MAC, target: ipv6 }.frame(),
     ];
-    let in_vlan = plain.each_ref().map(|frame| tagged(frame, vec![Tag::vlan(7)]));
+    let in_vlan =
+        plain.each_ref().map(|frame| tagged(frame, vec![Tag { service: false, control: 7 }]));
     let check = |frame: &[u8]| {
         let Some((header, payload)) = Ethernet::parse(frame) else { return false };
         assert_eq!(header.frame(payload), frame);

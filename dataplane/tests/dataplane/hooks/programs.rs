@@ -110,7 +110,8 @@ fn a_frame_that_the_fence_cannot_read_is_dropped() {
     let _fence = fence(&bed, Hook::of_kernel());
     let director = bed::Client::new(&bed.director, "eth0");
     let header = |ether_type| Ethernet::new(Mac::BROADCAST, director.mac, ether_type);
-    let tagged = |count| Ethernet { tags: vec![Tag::vlan(0); count], ..header(0x0800) };
+    let tag = Tag { service: false, control: 0 };
+    let tagged = |count| Ethernet { tags: vec![tag; count], ..header(0x0800) };
     assert!(director.offer(&tagged(4).frame(&[0; 20])));
     assert!(!director.offer(&tagged(5).frame(&[0; 20])));
     for (ether_type, length) in [(0x0800, 19), (0x86dd, 39), (0x0806, 7)] {
