@@ -252,7 +252,12 @@ impl Transition<'_> {
                     && self.is_new(*node, *instance, condition)
             });
             let warnings = found.warnings.iter().chain(found.cut_off.values()).cloned();
-            for why in new.map(|(_, condition)| condition.text()).chain(warnings) {
+            let client_checks = found.client_checks.iter().filter_map(|(instance, failure)| {
+                Some(format!("the client check of {instance} fails: {}", failure.as_ref()?))
+            });
+            for why in
+                new.map(|(_, condition)| condition.text()).chain(warnings).chain(client_checks)
+            {
                 let name = Director::name_of(self.cluster_after.directors, *node);
                 lines.entry(why).or_default().insert(name);
             }

@@ -74,6 +74,20 @@ fn a_check_that_breaks_everywhere_must_not_move_a_vip_to_a_dead_service() {
 }
 
 #[test]
+fn a_client_check_that_fails_on_one_director_is_named_but_not_refused() {
+    let checked = |failure: Option<&str>| Findings {
+        client_checks: [("web".to_owned(), failure.map(str::to_owned))].into(),
+        ..passing()
+    };
+    let all = [(NodeId(1), checked(None)), (NodeId(2), checked(Some("refused")))].into();
+    let warnings = vec!["warning: ds2: the client check of web fails: refused".to_owned()];
+    assert_eq!(
+        change(&TwoDirectors::new(), WEB, |change| change.judge(&all)),
+        Judgement { warnings, ..Judgement::default() }
+    );
+}
+
+#[test]
 fn what_is_down_already_blocks_nothing() {
     let fails = &failing("web");
     let site = TwoDirectors { up: fails.report.clone(), drained: false };
