@@ -15,6 +15,8 @@ use leasehold_node_config::cluster_file::{self, ClusterSection};
 use leasehold_node_config::document;
 use leasehold_node_core::changes::cluster_file::Settings;
 use leasehold_proto::control::{CompareClusterFileRequest, ExportResponse, ReloadRequest};
+use rustix::fs::{XattrFlags, fremovexattr, fsetxattr, getxattr};
+use rustix::io::Errno;
 use tempfile::NamedTempFile;
 
 use super::revisions;
@@ -225,7 +227,7 @@ pub(super) fn back_up(path: &Path) -> anyhow::Result<PathBuf> {
     Ok(backup)
 }
 
-/// Replaces a file atomically, or the file that a link leads to. It keeps its owner and its mode,
+/// Replaces a file atomically, or the file that a link leads to. It keeps its owner, its mode and its ACL,
 /// except that other users lose their access if the text `may_have_secrets`.
 pub(super) fn replace(path: &Path, text: &str, may_have_secrets: bool) -> anyhow::Result<()> {
     let path = path.canonicalize()?;
@@ -233,9 +235,26 @@ pub(super) fn replace(path: &Path, text: &str, may_have_secrets: bool) -> anyhow
     let new = temporary_file(path.parent().context("it has no directory")?, text)?;
     let mode = old.mode() & if may_have_secrets { 0o770 } else { 0o777 };
     fchown(&new, Some(old.uid()), Some(old.gid()))?;
+    copy_acl(&path, new.as_file()).context("copying its ACL")?;
     new.as_file().set_permissions(fs::Permissions::from_mode(mode))?;
     new.persist(&path)?;
     Ok(())
+}
+
+/// With an ACL, the group's bits in the mode are only a mask. Other users get no access yet.
+fn copy_acl(from: &Path, to: &fs::File) -> rustix::io::Result<()> {
+    const ACL: &str = "system.posix_acl_access";
+    let mut acl = vec![0_u8; 1 << 16];
+    match getxattr(from, ACL, &mut acl[..]) {
+        Ok(length) => {
+            // The last entry is for other users: two bytes of tag, two of rights and four of ID.
+            acl[length - 6] = 0;
+            fsetxattr(to, ACL, &acl[..length], XattrFlags::empty())
+        }
+        // The new file may have inherited an ACL from its directory.
+        Err(Errno::NODATA | Errno::NOTSUP) => fremovexattr(to, ACL).or(Ok(())),
+        Err(error) => Err(error),
+    }
 }
 
 /// A file that only its owner can read, with `text` on the disk.
@@ -270,5 +289,24 @@ mod tests {
     #[test]
     fn a_hash_in_a_string_is_no_comment() {
         assert_eq!(Vec::from_iter(comments("# a\nx = 'y' # b\nz = 'c#d'")), ["a", "b"]);
+    }
+
+    #[test]
+    fn a_replaced_file_keeps_its_acl() {
+        const ACL: &str = "system.posix_acl_access";
+        // The owner, user 7, the group, the mask and the others, each with its rights and ID.
+        let acl = |others| {
+            let entries = [(1, 6, !0), (2, 6, 7), (4, 0, !0), (16, 6, !0), (32, others, !0)];
+            let words = entries.into_iter().flat_map(|(tag, rights, id)| [tag | rights << 16, id]);
+            Vec::from_iter([2].into_iter().chain(words).flat_map(u32::to_le_bytes))
+        };
+        let file = NamedTempFile::new().unwrap();
+        fsetxattr(&file, ACL, &acl(4), XattrFlags::empty()).unwrap();
+        for (has_secrets, others) in [(false, 4), (true, 0)] {
+            replace(file.path(), "new", has_secrets).unwrap();
+            let mut kept = [0_u8; 64];
+            let length = getxattr(file.path(), ACL, &mut kept[..]).unwrap();
+            assert_eq!(kept[..length], acl(others));
+        }
     }
 }
