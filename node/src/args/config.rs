@@ -44,7 +44,7 @@ pub(crate) struct Apply {
 
 // The options of `apply` that the editing commands and `rollback` have too. A doc comment here would
 // replace the description of those commands.
-#[derive(Clone, Copy, Debug, Args)]
+#[derive(Clone, Copy, Debug, Default, Args)]
 pub(crate) struct Safeguards {
     /// Let the directors try the change first, and refuse it if a served VIP or pool that stays
     /// configured would go down. On a terminal, the default is to ask.

@@ -148,8 +148,9 @@ pub(super) enum Command {
     Apply(Apply),
     /// Change the configuration in an editor.
     ///
-    /// This brings this host's cluster file up to date, opens it in $VISUAL or $EDITOR, shows the
-    /// difference and the directors' try, and reloads. It also works on a director without a file.
+    /// This brings this host's cluster file up to date, opens it in $SUDO_EDITOR, $VISUAL or
+    /// $EDITOR, shows the difference and the directors' try, and reloads. It also works on a
+    /// director without a file.
     Edit(EditFile),
     /// Apply this host's edited cluster file, after the directors have tried it.
     ///

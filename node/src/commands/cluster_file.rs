@@ -21,9 +21,9 @@ use tempfile::NamedTempFile;
 
 use super::revisions;
 use super::run;
-use crate::args::{Apply, Reload};
+use crate::args::{Apply, Reload, Safeguards};
+use crate::support::change::{Change, Wording};
 use crate::support::client::{Target, if_too_old};
-use crate::support::keep_serving;
 use crate::support::progress::with_elapsed_time;
 
 pub(crate) const OLD_DAEMON: &str =
@@ -71,13 +71,13 @@ pub(crate) fn reload(target: &Target, args: &Reload) -> anyhow::Result<()> {
         });
         answer.map_err(if_too_old(OLD_DAEMON))
     };
-    if !dry_run && confirm_within.is_none() && keep_serving::can_ask() {
-        let planned = call(true)?;
-        if planned.changed {
-            keep_serving::ask(&planned)?;
-        }
-    }
-    let answer = call(dry_run || confirm_within.is_some())?;
+    // The daemon tries a reload and refuses an outage by itself. So a script makes only the one call,
+    // which takes a new arbiter even without a quorum.
+    let change = Change::new(dry_run, output.json, Safeguards::default());
+    let answer = match confirm_within {
+        Some(_) => call(true)?,
+        None => change.make(|request| call(request.dry_run))?,
+    };
     if answer.changed && confirm_within.is_some() {
         // Only `Apply` has a deadline. The dry run has shown that a reload may replace this revision.
         let apply = Apply {
@@ -98,11 +98,11 @@ pub(crate) fn reload(target: &Target, args: &Reload) -> anyhow::Result<()> {
     {
         note_lost_message(target, answer.revision, message);
     }
-    if answer.changed || output.json || answer.summary.is_empty() {
-        return revisions::print_applied(&answer, "the cluster file", dry_run, output.json);
-    }
-    answer.warnings.iter().for_each(|warning| out::note(warning));
-    out::data(&format!("nothing changed: {}", answer.summary))
+    let wording = match answer.changed || answer.summary.is_empty() {
+        true => Wording::Document("the cluster file"),
+        false => Wording::Line(format!("nothing changed: {}", answer.summary)),
+    };
+    change.print(&answer, &wording)
 }
 
 /// A daemon of an earlier version ignores the message of a reload.
@@ -154,14 +154,13 @@ pub(crate) fn note_omitted_settings(export: &ExportResponse) {
 }
 
 /// If this host has a cluster file, says that a rollback has left it as it was.
-pub(crate) fn note_rollback(target: &Target) {
-    if let Some(path) = locate(target, None).ok().filter(|path| path.exists()) {
-        out::note(&format!(
-            "a rollback does not change {}; correct the file and reload it, or run `leasehold \
-             edit`, which brings it up to date",
-            path.display()
-        ));
-    }
+pub(crate) fn note_on_rollback(target: &Target) -> Option<String> {
+    let path = locate(target, None).ok().filter(|path| path.exists())?;
+    Some(format!(
+        "a rollback does not change {}; correct the file and reload it, or run `leasehold edit`, \
+         which brings it up to date",
+        path.display()
+    ))
 }
 
 /// Makes this host's file match the export. The file keeps its own members, and gains no setting.

@@ -6,6 +6,7 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
+use leasehold_daemon::api::grpc::FILE_REMEDY;
 use leasehold_daemon::member::cluster_file::{ClusterFile, parse_document};
 use leasehold_daemon::member::refused_file::RefusedFile;
 use leasehold_daemon::support::out;
@@ -18,11 +19,10 @@ use leasehold_raft::state::is_small;
 
 use super::cluster_file;
 use super::export_source;
-use super::revisions;
-use crate::args::{Apply, Export, Import, Output};
+use crate::args::{Apply, Export, Import, Output, Safeguards};
+use crate::support::change::{Change, Wording, require_instance};
 use crate::support::client::{Target, refusal_of};
 use crate::support::include::Disk;
-use crate::support::keep_serving;
 use crate::support::progress::with_replication_progress;
 
 /// A configuration file or a cluster file.
@@ -108,36 +108,44 @@ pub(crate) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
     let file = Document::read(&cluster_file::locate(target, args.file.as_ref())?)?;
     let Document { name, text, cluster, is_keepalived } = &file;
     let config = file.stated_config()?.or_else(|| args.allow_empty.then(Config::default));
-    if config.as_ref().is_some_and(|config| config.instances.is_empty()) && !args.allow_empty {
-        bail!(
-            "{name} has no instances, so applying it would remove every VIP; pass --allow-empty \
-             to confirm"
-        );
+    if let Some(config) = config.as_ref().filter(|_| !args.allow_empty) {
+        require_instance(name, config, "pass --allow-empty to confirm")?;
     }
     let has_settings = cluster.as_ref().is_some_and(|cluster| !cluster.settings.is_empty());
     if has_settings || config.is_none() {
         // This call fails on a daemon of an earlier version, which would ignore those parts.
         cluster_file::compare(target, 0)?;
     }
-    let request = ApplyRequest {
+    let Apply { dry_run, keep_serving, confirm_within, if_revision, .. } = *args;
+    let change = Change {
+        if_revision,
+        remedy: keep_serving.then_some(FILE_REMEDY),
+        ..Change::new(dry_run, args.json, Safeguards { keep_serving, confirm_within })
+    };
+    let complete = |request| ApplyRequest {
         cluster_section: cluster.iter().map(|cluster| cluster.section.trim()).collect(),
-        confirm_within_ms: keep_serving::deadline_ms(target, args.confirm_within)?,
-        if_revision: args.if_revision,
-        dry_run: args.dry_run,
         message: args.message.clone(),
         allow_empty: args.allow_empty,
-        ..ApplyRequest::default()
+        ..request
     };
     let attempt = |config: &Config| {
-        let request = keep_serving::confirm(target, config, request.clone(), args.keep_serving)?;
-        submit(target, config, request)
+        if change.ask.is_some() && !change.is_tried() {
+            out::note(
+                "this dry run tries no check; add --keep-serving for that, or use `leasehold \
+                 migrate` while keepalived runs",
+            );
+        }
+        change.make(|request| submit(target, config, complete(request)))
     };
     let answer = match &config {
         Some(config) if *is_keepalived => apply_imported(config, attempt),
         Some(config) => attempt(config),
         None => {
             out::note(&format!("{name} has no configuration, so the configuration stays as it is"));
-            send(target, ApplyRequest { config: serde_json::to_vec(&config)?, ..request })
+            let untried = Change { remedy: None, ask: None, ..change };
+            untried.make(|request| {
+                send(target, ApplyRequest { config: b"null".into(), ..complete(request) })
+            })
         }
     };
     let answer = answer.or_else(|error| {
@@ -146,25 +154,21 @@ pub(crate) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
         if refusal_of(&error) != Some(RefusalCode::NeedsIpvs) {
             return Err(error);
         }
-        let refusal = error.to_string();
-        let heading = refusal.lines().next().unwrap_or_default();
         let all = match is_keepalived {
             true => keepalived::nftables_errors(&file.sources(), &Disk),
             false => document::nftables_errors(name, text),
         };
         let lines = with_source_lines(&Vec::from_iter(&all), &[(name, text)]);
-        bail!("{heading}\n{}", lines.join("\n"))
+        bail!("{}\n{}", error.to_string().lines().next().unwrap_or_default(), lines.join("\n"))
     })?;
     if !args.json && !answer.summary.is_empty() && config.is_some_and(|config| !is_small(&config)) {
         out::note(&answer.summary);
     }
-    if cluster.is_some() && !args.dry_run {
+    if cluster.is_some() && !dry_run {
         // The change is made. If this call fails, the daemon's next poll does the same.
         drop(cluster_file::compare(target, answer.revision));
     }
-    revisions::print_applied(&answer, name, args.dry_run, args.json)?;
-    keep_serving::note_deadline(args.confirm_within, &answer, args.dry_run);
-    Ok(())
+    change.print(&answer, &Wording::Document(name))
 }
 
 /// Applies a keepalived.conf. The import adds `rebalance = false`, which the operator can't take out
@@ -206,6 +210,10 @@ pub(crate) fn submit(
 }
 
 fn send(target: &Target, request: ApplyRequest) -> anyhow::Result<ApplyResponse> {
+    if request.confirm_within_ms.is_some() {
+        // This call fails on a daemon of an earlier version, which would ignore the deadline.
+        cluster_file::compare(target, 0)?;
+    }
     let target = target.revising(request.dry_run);
     target.ask(async |mut node| with_replication_progress(node.clone(), node.apply(request)).await)
 }

@@ -15,13 +15,9 @@ use tonic::Code;
 
 use super::config;
 use crate::args::edit_args::{EditArgs, Kind, exit_with_usage_error};
-use crate::args::{Endpoint, Global, Instance, Safeguards, Script, Vs};
+use crate::args::{Endpoint, Global, Instance, Script, Vs};
+use crate::support::change::{Change, Wording, repeat_on_conflict};
 use crate::support::client::{CallError, Target, code_of, refusal_of};
-use crate::support::keep_serving::{self, Try, as_preflight, refusal_of_command, try_first};
-
-/// The maximum number of attempts when concurrent edits conflict. In each round, one of the writers
-/// succeeds.
-const TRIES: usize = 32;
 
 /// How often a read of the configuration is retried while the leader is unavailable.
 const READS: usize = 3;
@@ -144,91 +140,39 @@ pub(crate) fn edit<K: Kind>(target: &Target, args: &EditArgs<K>) -> anyhow::Resu
     if let Err(why) = parse_edit(&request) {
         exit_with_usage_error(&K::NAME, why.message());
     }
-    let Safeguards { keep_serving, confirm_within } = args.safeguards;
-    let how = Try { dry_run: args.dry_run, keep_serving, refusal: refusal_of_command };
-    let answer = if keep_serving || confirm_within.is_some() {
-        let confirm_within_ms = keep_serving::deadline_ms(target, confirm_within)?;
-        edit_locally(target, &request, |config, apply| {
-            let apply = ApplyRequest { confirm_within_ms, ..apply };
-            try_first(how, || config::submit(target, config, as_preflight(&apply)))?;
-            config::submit(target, config, apply)
-        })?
+    let change = Change::new(args.dry_run, args.json, args.safeguards);
+    let answer = if change.is_tried() || change.confirm_within.is_some() {
+        edit_locally(target, &request, change)
     } else {
-        let preflight = EditRequest { dry_run: true, preflight: true, ..request.clone() };
-        try_first(how, || send(target, &preflight))?;
-        send(target, &request)?
-    };
-    for line in answer.warnings.iter().chain(&answer.effects) {
-        out::note(line);
-    }
-    print_outcome(&answer, args.dry_run, args.json)?;
-    keep_serving::note_deadline(confirm_within, &answer, args.dry_run);
-    Ok(())
-}
-
-fn print_outcome(answer: &ApplyResponse, dry_run: bool, json: bool) -> anyhow::Result<()> {
-    let message = outcome_message(dry_run, answer);
-    if !json {
-        return out::data(&message);
-    }
-    let ApplyResponse { revision, changed, warnings, effects, .. } = answer;
-    let mut done = serde_json::json!({
-        "message": message, "revision": revision, "changed": changed, "warnings": warnings,
-        "dry_run": dry_run,
-    });
-    if !effects.is_empty() {
-        done["effects"] = effects.clone().into();
-    }
-    out::data(&done.to_string())
-}
-
-fn send(target: &Target, request: &EditRequest) -> anyhow::Result<ApplyResponse> {
-    let editing = target.revising(request.dry_run);
-    let answer = match editing.ask(async |mut client| client.edit(request.clone()).await) {
-        Err(error) if refusal_of(&error) == Some(RefusalCode::UnknownCall) => {
-            return edit_locally(target, request, |config, apply| {
-                config::submit(target, config, apply)
-            });
+        let editing = target.revising(request.dry_run);
+        match editing.ask(async |mut client| client.edit(request.clone()).await) {
+            Err(error) if refusal_of(&error) == Some(RefusalCode::UnknownCall) => {
+                edit_locally(target, &request, change)
+            }
+            answer => answer,
         }
-        answer => answer,
     };
-    answer.map_err(print_all_but_last)
+    change.print(&answer.map_err(print_all_but_last)?, &Wording::Command)
 }
 
-/// Fetches the configuration, edits it here, and gives the result to `submit`. This serves the
-/// options that only `Apply` has, and leaders of earlier versions.
+/// Fetches the configuration, edits it here, and applies the result. Unlike `Edit`, `Apply` can be
+/// bound to a revision and given a deadline, and every version has it.
 fn edit_locally(
     target: &Target,
     request: &EditRequest,
-    submit: impl Fn(&Config, ApplyRequest) -> anyhow::Result<ApplyResponse>,
+    change: Change<'_>,
 ) -> anyhow::Result<ApplyResponse> {
-    for _ in 0..TRIES {
+    repeat_on_conflict(|| {
         let (before, revision) = fetch_current(target)?;
-        let edited = apply_edit(request, &before)
-            .map_err(|status| print_all_but_last(CallError(status).into()))?;
-        let request = ApplyRequest {
-            if_revision: Some(revision),
-            dry_run: request.dry_run,
-            preflight: request.preflight,
-            message: request.message.clone().unwrap_or_else(|| edited.done.clone()),
+        let edited = apply_edit(request, &before).map_err(CallError)?;
+        let answer = Change { if_revision: Some(revision), ..change }.make(|apply| {
+            let message = request.message.clone().unwrap_or_else(|| edited.done.clone());
             // The edit above has already checked `--allow-empty`.
-            allow_empty: true,
-            ..ApplyRequest::default()
-        };
-        match submit(&edited.config, request) {
-            Ok(answer) => return Ok(with_summary(answer, edited)),
-            Err(error) if is_refused(&error) => {
-                if fetch_current(target)?.1 == revision {
-                    return Err(error);
-                }
-            }
-            Err(error) => return Err(error),
-        }
-    }
-    bail!(
-        "other clients changed the configuration during all {TRIES} attempts: nothing was \
-         changed; try again"
-    )
+            let apply = ApplyRequest { message, allow_empty: true, ..apply };
+            config::submit(target, &edited.config, apply)
+        })?;
+        Ok(with_summary(answer, edited))
+    })
 }
 
 /// Fetches the current configuration, and retries during a change of leader.
@@ -242,24 +186,10 @@ fn fetch_current(target: &Target) -> anyhow::Result<(Config, u64)> {
     config::fetch_current(target)
 }
 
-fn outcome_message(dry_run: bool, answer: &ApplyResponse) -> String {
-    let ApplyResponse { revision, changed, plan_text, summary: done, .. } = answer;
-    match (dry_run, changed) {
-        (true, true) => format!("{done}: this would replace revision {revision}\n{plan_text}"),
-        (_, false) => format!("nothing changed: revision {revision} already has these settings"),
-        (false, true) => format!("{done}: revision {revision} is now active"),
-    }
-}
-
 /// Prints all lines of `error` but the last, and returns the last line as the command's error.
 fn print_all_but_last(error: anyhow::Error) -> anyhow::Error {
     let text = error.to_string();
     let Some((others, last)) = text.rsplit_once('\n') else { return error };
     out::note(others);
     anyhow::anyhow!("{last}")
-}
-
-/// Whether the cluster definitely did not apply the change.
-fn is_refused(error: &anyhow::Error) -> bool {
-    matches!(code_of(error), Some(Code::FailedPrecondition | Code::Aborted))
 }

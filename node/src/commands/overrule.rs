@@ -7,7 +7,7 @@ use leasehold_proto::control::OverruleRequest;
 use super::members::request_change;
 use crate::args::Output;
 use crate::support::client::{Target, if_too_old};
-use crate::support::keep_serving::{ask_yes, can_ask};
+use crate::support::question::{ask_yes, can_ask};
 
 #[derive(Debug, Args)]
 pub(crate) struct Overrule {

@@ -10,8 +10,8 @@ use leasehold_daemon::support::utc::utc;
 use leasehold_model::phrases::is_rollback;
 use leasehold_proto::control::watch_response::What;
 use leasehold_proto::control::{
-    self, ApplyRequest, ApplyResponse, Changed, ConfirmRequest, ExportResponse, HistoryRequest,
-    RollbackRequest, WatchRequest, changed,
+    self, ApplyRequest, Changed, ConfirmRequest, ExportResponse, HistoryRequest, RollbackRequest,
+    WatchRequest, changed,
 };
 use serde_json::{Value, json};
 use similar::TextDiff;
@@ -20,9 +20,10 @@ use super::members::request_change;
 use super::show::align;
 use super::{cluster_file, config};
 use crate::args::{Output, Safeguards};
+use crate::support::change::{Change, Wording};
 use crate::support::client::{Target, if_too_old};
-use crate::support::keep_serving::{self, Try, refusal_of_command, try_first};
 use crate::support::progress::with_replication_progress;
+use crate::support::question::ask_yes;
 
 /// The time limit for computing a diff. When it is reached, the diff is less precise.
 const DIFF_TIMEOUT: Duration = Duration::from_secs(5);
@@ -189,7 +190,7 @@ pub(crate) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
             let (current, previous) = current_and_previous(&history.revisions)?;
             if args.if_revision.is_none() && !dry_run && is_rollback(&history.revisions[0].message)
             {
-                keep_serving::ask_yes(&format!(
+                ask_yes(&format!(
                     "Revision {current} is itself a rollback, so this would bring revision {previous} \
                      back; `leasehold history` lists the earlier ones.\nGo on?"
                 ))?;
@@ -202,52 +203,39 @@ pub(crate) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
             (previous, args.if_revision.or(Some(current)))
         }
     };
-    let message = args.message.clone();
-    let mut request = RollbackRequest {
-        revision,
-        if_revision,
-        dry_run,
-        message,
-        allow_empty,
-        ..Default::default()
-    };
     let send = |request: RollbackRequest| {
         target.with_long_timeout().revising(request.dry_run).ask(async |mut client| {
             with_replication_progress(client.clone(), client.rollback(request)).await
         })
     };
-    let Safeguards { keep_serving, confirm_within } = args.safeguards;
-    let confirm_within_ms = keep_serving::deadline_ms(target, confirm_within)?;
-    let how = Try { dry_run, keep_serving, refusal: refusal_of_command };
-    let preflight = RollbackRequest { dry_run: true, preflight: true, ..request.clone() };
-    let tried = try_first(how, || match send(preflight) {
-        // A rollback is often a repair, so a failed dry run does not stop it unless that is asked.
-        Err(_) if !keep_serving => Ok(ApplyResponse::default()),
-        planned => planned,
-    })?;
-    request.if_revision = tried.or(if_revision);
-    let answer = if confirm_within_ms.is_some() {
-        // Only `Apply` has a deadline. The dry run makes the checks that are a rollback's own.
-        let planned = send(RollbackRequest { dry_run: true, ..request.clone() })?;
-        let message = Some(request.message).filter(|message| !message.is_empty());
-        let apply = ApplyRequest {
-            if_revision: Some(planned.revision),
-            message: message.unwrap_or_else(|| format!("rollback to revision {revision}")),
-            dry_run,
+    let change =
+        Change { if_revision, is_repair: true, ..Change::new(dry_run, args.json, args.safeguards) };
+    let answer = change.make(|apply| {
+        let request = RollbackRequest {
+            revision,
+            if_revision: apply.if_revision,
+            dry_run: apply.dry_run,
+            preflight: apply.preflight,
+            message: args.message.clone(),
             allow_empty,
-            confirm_within_ms,
-            ..ApplyRequest::default()
+            ..RollbackRequest::default()
         };
-        config::submit(target, &config::fetch_config(target, Some(revision))?.0, apply)?
-    } else {
-        send(request)?
-    };
-    print_applied(&answer, &format!("revision {revision}"), args.dry_run, args.json)?;
-    if answer.changed && !dry_run && !args.json {
-        cluster_file::note_rollback(target);
-    }
-    keep_serving::note_deadline(confirm_within, &answer, dry_run);
-    Ok(())
+        if apply.preflight || apply.confirm_within_ms.is_none() {
+            return send(request);
+        }
+        // Only `Apply` has a deadline. The dry run makes the checks that are a rollback's own.
+        let planned = send(RollbackRequest { dry_run: true, ..request })?;
+        let message = match args.message.as_str() {
+            "" => format!("rollback to revision {revision}"),
+            given => given.to_owned(),
+        };
+        let apply =
+            ApplyRequest { if_revision: Some(planned.revision), message, allow_empty, ..apply };
+        config::submit(target, &config::fetch_config(target, Some(revision))?.0, apply)
+    })?;
+    let is_noted = answer.changed && !dry_run && !args.json;
+    let note = is_noted.then(|| cluster_file::note_on_rollback(target)).flatten();
+    change.print(&answer, &Wording::Rollback(revision, note))
 }
 
 /// The numbers of the first two revisions of `history`, which is ordered newest first.
@@ -257,45 +245,6 @@ fn current_and_previous(history: &[control::Revision]) -> anyhow::Result<(u64, u
         [current] => bail!("can't roll back: no revision before {} is stored", current.number),
         [] => bail!("can't roll back: no configuration has been applied yet"),
     }
-}
-
-/// Prints the result of applying a document, or of a dry run.
-pub(crate) fn print_applied(
-    answer: &ApplyResponse,
-    document: &str,
-    dry_run: bool,
-    json: bool,
-) -> anyhow::Result<()> {
-    let ApplyResponse { revision, changed, warnings, plan_json, plan_text, .. } = answer;
-    if json {
-        let mut output = json!({"revision": revision, "changed": changed, "warnings": warnings});
-        if !answer.changed_settings.is_empty() {
-            output["changed_settings"] = json!(answer.changed_settings);
-        }
-        if !answer.effects.is_empty() {
-            output["effects"] = json!(answer.effects);
-        }
-        if !plan_json.is_empty() {
-            output["plan"] = serde_json::from_str(plan_json)?;
-        }
-        return out::data(&output.to_string());
-    }
-    for line in warnings.iter().chain(&answer.effects) {
-        out::note(line);
-    }
-    answer.changed_settings.iter().try_for_each(|line| out::data(line))?;
-    let keeps_config = !answer.changed_settings.is_empty()
-        && match dry_run {
-            true => serde_json::from_str::<Value>(plan_json)?["changes"] == json!([]),
-            false => answer.summary.is_empty(),
-        };
-    out::data(&match (dry_run, changed) {
-        _ if keeps_config => format!("the configuration stays at revision {revision}"),
-        (true, true) => format!("{document} would replace revision {revision}\n{plan_text}"),
-        (true, false) => format!("{document} equals revision {revision}"),
-        (false, true) => format!("revision {revision} is now active"),
-        (false, false) => format!("nothing changed: {document} equals revision {revision}"),
-    })
 }
 
 fn revision_json(revision: &control::Revision) -> Value {

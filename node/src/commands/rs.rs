@@ -1,18 +1,20 @@
 //! `leasehold rs`: dispatches the subcommands, and sets overrides of real servers.
 
-use anyhow::bail;
+use anyhow::ensure;
 use leasehold_daemon::support::out;
 use leasehold_model::RefusalCode;
 use leasehold_proto::control::override_real_server_request::Word;
-use leasehold_proto::control::{CountConnectionsRequest, OverrideRealServerRequest};
+use leasehold_proto::control::{
+    CountConnectionsRequest, OverrideRealServerRequest, PreflightResult,
+};
 
 use super::edit;
 use super::members;
 use super::rs_wait::wait_until_drained;
 use super::show;
-use crate::args::{OverrideOptions, Rs, edit_args};
+use crate::args::{OverrideOptions, Rs, Safeguards, edit_args};
+use crate::support::change::Change;
 use crate::support::client::{Target, refusal_of};
-use crate::support::keep_serving::{ask_about, can_ask, refusal_of_command};
 
 pub(crate) fn rs(target: &Target, command: &Rs) -> anyhow::Result<()> {
     let (words, word, weight, options) = match command {
@@ -51,30 +53,33 @@ pub(crate) fn rs(target: &Target, command: &Rs) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// With `--keep-serving` or on a terminal, first uses the call that refuses an outage.
+/// An override is no revision, and has no dry run. Its try is a call that makes it unless that is an
+/// outage.
 fn set_override(
     target: &Target,
     request: OverrideRealServerRequest,
     OverrideOptions { keep_serving, output }: OverrideOptions,
 ) -> anyhow::Result<()> {
     const DOING: &str = "asking the leader";
-    if keep_serving || can_ask() {
+    let change = Change::new(false, output.json, Safeguards { keep_serving, confirm_within: None });
+    if change.is_tried() {
         let Err(error) = members::request_change(target, DOING, output, async |mut client| {
             client.override_keeping_service(request.clone()).await
         }) else {
             return Ok(());
         };
-        let is_outage = refusal_of(&error) == Some(RefusalCode::Outage);
-        let is_too_old = refusal_of(&error) == Some(RefusalCode::UnknownCall);
-        match (is_outage, is_too_old, keep_serving) {
-            (true, _, true) => bail!(refusal_of_command(&[error.to_string()])),
-            (true, _, false) => ask_about(&[error.to_string()])?,
-            (_, true, true) => bail!(
+        match refusal_of(&error) {
+            Some(RefusalCode::Outage) => {
+                let found =
+                    PreflightResult { outages: vec![error.to_string()], ..Default::default() };
+                change.accept(&found, &found.outages)?;
+            }
+            Some(RefusalCode::UnknownCall) => ensure!(
+                !keep_serving,
                 "this member or the leader runs an earlier version, which lacks --keep-serving for \
                  overrides; nothing was changed; upgrade it first"
             ),
-            (_, true, false) => {}
-            (false, false, _) => return Err(error),
+            Some(_) | None => return Err(error),
         }
     }
     members::request_change(target, DOING, output, async |mut client| {

@@ -56,6 +56,10 @@ impl Draft {
         read().with_context(|| format!("reading {}", path.display()))
     }
 
+    pub(super) fn has_base(&self) -> bool {
+        self.folder.join(BASE).exists()
+    }
+
     pub(super) fn set_text(&self, text: &str) -> anyhow::Result<()> {
         write(&self.folder, TEXT, text)
     }
@@ -76,9 +80,12 @@ impl Draft {
         }
     }
 
-    /// What an editor has saved beside the draft, except backups. Its exit status tells nothing
+    /// Names what an editor has saved beside the draft, except backups. Its exit status tells nothing
     /// about these files: `xterm -e vim` succeeds when its window is closed.
-    pub(super) fn unsaved_work(&self) -> Vec<PathBuf> {
+    ///
+    /// Work that is recovered from them has the draft's base. On a later base, it would undo what
+    /// came since. So nothing is begun, merged or submitted while they exist.
+    pub(super) fn unsaved_work(&self) -> Option<String> {
         // An editor that died while it saved may have left the only copy as a backup.
         let backups = if self.path().exists() { &BACKUP_SUFFIXES[..] } else { &[] };
         let is_work = |name: &str| {
@@ -86,7 +93,11 @@ impl Draft {
         };
         let entries = fs::read_dir(&self.folder).into_iter().flatten().flatten();
         let work = entries.filter(|entry| is_work(&entry.file_name().to_string_lossy()));
-        work.map(|entry| entry.path()).collect()
+        let names =
+            Vec::from_iter(work.map(|entry| entry.path().display().to_string())).join(" and ");
+        (!names.is_empty()).then(|| {
+            format!("an editor has left work in {names}; recover what you need, and delete that")
+        })
     }
 
     /// Also removes the editor's copies, since they may have secrets.

@@ -6,15 +6,28 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
+use leasehold_daemon::support::out;
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
+
+/// Whether somebody types on a terminal and sees the output, if only through `tee`. Whoever can use
+/// an editor can also answer a question.
+pub(super) fn has_operator() -> bool {
+    std::io::stdin().is_terminal()
+        && (out::is_stderr_read_by_caller() || std::io::stdout().is_terminal())
+}
 
 /// A command for the shell, so it may have arguments.
 pub(super) struct Editor(String);
 
 impl Editor {
     pub(super) fn find() -> anyhow::Result<Self> {
-        let mut named = ["VISUAL", "EDITOR"].into_iter().flat_map(env::var);
+        // A script's editor must not give way to a preference of the user who runs it.
+        let variables = match has_operator() {
+            true => ["SUDO_EDITOR", "VISUAL", "EDITOR"],
+            false => ["VISUAL", "EDITOR", "SUDO_EDITOR"],
+        };
+        let mut named = variables.into_iter().flat_map(env::var);
         if let Some(command) = named.find(|command| !command.trim().is_empty()) {
             return Ok(Self(command));
         }

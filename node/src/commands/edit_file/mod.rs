@@ -10,26 +10,23 @@ mod update;
 
 use std::env;
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use leasehold_daemon::api::grpc::refusal_with;
 use leasehold_daemon::member::cluster_file::read_text;
 use leasehold_daemon::support::out;
 use leasehold_node_config::redact::{HIDDEN, Redactor};
 use leasehold_proto::control::{ApplyRequest, ApplyResponse, ReloadRequest};
 use leasehold_raft::identity::Directory;
-use tonic::Code;
 
 use self::draft::Draft;
-use self::editor::Editor;
+use self::editor::{Editor, has_operator};
 use self::update::{Base, Snapshot, Version};
-use super::{cluster_file, config, revisions, show};
-use crate::args::{EditFile, Reload};
-use crate::support::client::{Target, code_of};
-use crate::support::keep_serving;
-
-/// How often a change is merged and tried again because another change came first.
-const RETRIES: usize = 4;
+use super::{cluster_file, config, show};
+use crate::args::EditFile;
+use crate::support::change::{Change, Wording, repeat_on_conflict, require_instance};
+use crate::support::client::Target;
+use crate::support::question::{ask_yes, offer};
 
 /// What the output calls the change.
 const SUBJECT: &str = "the edit";
@@ -54,7 +51,19 @@ pub(crate) fn edit(target: &Target, args: &EditFile) -> anyhow::Result<()> {
     );
     let editor = Editor::find()?;
     let draft = Draft::lock(folder)?;
-    let session = Session { target, args: &args.reload, is_forced: args.force, name, draft };
+    let remedy = format!("correct the edit, or {}", how_to_force());
+    let ask: fn(&str) -> _ = |question| Ok(ask_yes(question).map_err(Final)?);
+    let change = Change {
+        dry_run: args.reload.dry_run,
+        json: args.reload.output.json,
+        confirm_within: args.reload.confirm_within,
+        remedy: (!args.force).then_some(&remedy),
+        ask: has_operator().then_some(ask),
+        is_reviewed: true,
+        ..Change::default()
+    };
+    let message = args.reload.message.clone().unwrap_or_else(|| format!("edit on {name}"));
+    let session = Session { target, change, is_forced: args.force, message, draft };
     let result = session.run(&editor);
     session.end(result)
 }
@@ -78,74 +87,81 @@ fn discard(draft: Draft, json: bool) -> anyhow::Result<()> {
 
 struct Session<'a> {
     target: &'a Target,
-    args: &'a Reload,
+    change: Change<'a>,
     is_forced: bool,
-    /// The member that the command talks to.
-    name: String,
+    message: String,
     draft: Draft,
 }
 
 impl Session<'_> {
     fn run(&self, editor: &Editor) -> anyhow::Result<()> {
         let (snapshot, _) = self.snapshot()?;
-        if !self.has_edit() || !self.draft.path().exists() {
-            self.require_no_unsaved_work()?;
-            let (text, base) = snapshot.begin()?;
-            // A text never exists without its base.
-            self.draft.set_base(&base)?;
-            self.draft.set_text(&text)?;
-        } else {
+        let unsaved_work = self.draft.unsaved_work();
+        if self.draft.path().exists() && (unsaved_work.is_some() || !self.is_untouched()) {
             // A script would apply, without a question, what somebody has declined or abandoned.
             ensure!(
-                keep_serving::can_ask() || !self.draft.is_interactive(),
+                has_operator() || !self.draft.is_interactive(),
                 "somebody has left an edit unfinished, and only a terminal resumes it; nothing was changed"
             );
             out::note("resuming an unfinished edit; `leasehold edit --discard` would delete it");
+            if !self.draft.has_base() {
+                self.draft.set_text(&update::without_base(&self.draft.text()?))?;
+                self.draft.set_base(&snapshot.begin()?.1)?;
+            }
+        } else if let Some(work) = unsaved_work {
+            bail!(work);
+        } else {
+            let (text, base) = snapshot.begin()?;
+            // The base comes first, so that a crash leaves no text without it.
+            self.draft.set_base(&base)?;
+            self.draft.set_text(&text)?;
         }
-        self.draft.set_interactive(keep_serving::can_ask())?;
-        match self.require_no_unsaved_work() {
-            Ok(()) => drop(self.rebase(&snapshot)?),
-            Err(error) => out::note(&error.to_string()),
+        self.draft.set_interactive(has_operator())?;
+        match unsaved_work {
+            Some(work) => out::note(&work),
+            None => drop(self.rebase(&snapshot)?),
         }
         loop {
             let before = self.draft.text()?;
-            let edited = editor.open(&self.draft.path(), self.args.output.json);
+            let opened = Instant::now();
+            let edited = editor.open(&self.draft.path(), self.change.json);
             let after = if self.draft.path().exists() { self.draft.text()? } else { String::new() };
             if after.trim().is_empty() && after != before {
                 self.draft.set_text(&before)?;
                 bail!("the editor left an empty file, so nothing was changed");
             }
             edited?;
-            self.require_no_unsaved_work().context("nothing was changed")?;
-            match self.submit() {
-                Err(error)
-                    if keep_serving::can_ask() && after != before && !error.is::<Final>() =>
-                {
+            if has_operator() && opened.elapsed().as_secs() < 2 && self.is_untouched() {
+                out::note(
+                    "the editor has ended at once; if it opens a window, make it wait, as in `code \
+                     --wait`; the next `leasehold edit` resumes what you still save",
+                );
+            }
+            if let Some(work) = self.draft.unsaved_work() {
+                bail!("nothing was changed: {work}");
+            }
+            // This shows every mistake with its line.
+            let checked = config::read_for_diff(&self.draft.path());
+            match checked.and_then(|_| repeat_on_conflict(|| self.submit())) {
+                Err(error) if has_operator() && after != before && !error.is::<Final>() => {
                     out::fail(&error);
-                    keep_serving::ask_yes("Edit it again?")?;
+                    offer("Edit it again?")?;
                 }
                 result => return result,
             }
         }
     }
 
-    /// Work that is recovered from an editor's files has the draft's base. On a later base, it would
-    /// undo what came since. So nothing is begun, merged or submitted while such files exist.
-    fn require_no_unsaved_work(&self) -> anyhow::Result<()> {
-        let files = self.draft.unsaved_work();
-        let names = Vec::from_iter(files.iter().map(|path| path.display().to_string()));
-        ensure!(
-            names.is_empty(),
-            "an editor has left work in {}; recover what you need, and delete that",
-            names.join(" and ")
-        );
-        Ok(())
-    }
-
     /// Keeps the draft if it has anything that is neither applied nor in the cluster file.
     fn end(self, result: anyhow::Result<()>) -> anyhow::Result<()> {
-        let is_applied = result.is_ok() && !self.args.dry_run;
-        if is_applied || !self.has_edit() {
+        let is_untouched = self.is_untouched();
+        // An editor that has opened a window may still save, and that text needs its base.
+        if result.is_ok() && is_untouched && has_operator() {
+            return result;
+        }
+        let is_applied = result.is_ok() && !self.change.dry_run;
+        let is_changed = self.draft.path().exists() && !is_untouched;
+        if is_applied || (!is_changed && self.draft.unsaved_work().is_none()) {
             return result.and(self.draft.remove());
         }
         out::note(&format!(
@@ -154,11 +170,6 @@ impl Session<'_> {
             self.draft.path().display()
         ));
         result
-    }
-
-    fn has_edit(&self) -> bool {
-        let is_changed = self.draft.path().exists() && !self.is_untouched();
-        is_changed || !self.draft.unsaved_work().is_empty()
     }
 
     fn is_untouched(&self) -> bool {
@@ -197,19 +208,7 @@ impl Session<'_> {
     }
 
     fn submit(&self) -> anyhow::Result<()> {
-        // This shows every mistake with its line.
-        config::read_for_diff(&self.draft.path())?;
-        for _ in 0..RETRIES {
-            match self.try_submit() {
-                Err(error) if code_of(&error) == Some(Code::Aborted) => {}
-                result => return result,
-            }
-        }
-        self.try_submit()
-    }
-
-    fn try_submit(&self) -> anyhow::Result<()> {
-        let Reload { dry_run, confirm_within, output, .. } = *self.args;
+        let dry_run = self.change.dry_run;
         let (snapshot, path) = self.snapshot()?;
         let (text, base) = self.rebase(&snapshot)?;
         let edited = self.check(&text, &snapshot)?;
@@ -220,18 +219,12 @@ impl Session<'_> {
             })?;
             self.reload_file(&mut answer);
         }
-        if !answer.changed
-            && path.is_some()
-            && snapshot.file.as_ref() != Some(&text)
-            && !dry_run
-            && !output.json
-        {
-            answer.warnings.iter().for_each(|warning| out::note(warning));
-            return out::data(&format!("the file is saved; revision {} stays", answer.revision));
-        }
-        revisions::print_applied(&answer, SUBJECT, dry_run, output.json)?;
-        keep_serving::note_deadline(confirm_within, &answer, dry_run);
-        Ok(())
+        let is_saved = path.is_some() && snapshot.file.as_ref() != Some(&text) && !dry_run;
+        let wording = match is_saved && !answer.changed {
+            true => Wording::Line(format!("the file is saved; revision {} stays", answer.revision)),
+            false => Wording::Document(SUBJECT),
+        };
+        self.change.print(&answer, &wording)
     }
 
     fn check(&self, text: &str, snapshot: &Snapshot) -> anyhow::Result<Version> {
@@ -253,79 +246,39 @@ impl Session<'_> {
             ),
             Some(_) | None => {}
         }
-        let removes_all =
-            edited.config.instances.is_empty() && edited.config != snapshot.running.config;
+        if !self.is_forced && edited.config != snapshot.running.config {
+            let remedy = format!("if you mean that, {}", how_to_force());
+            require_instance(SUBJECT, &edited.config, &remedy)?;
+        }
         ensure!(
-            self.is_forced || !removes_all,
-            "the edit has no instances, so it would remove every VIP; if you mean that, {}",
-            how_to_force()
-        );
-        ensure!(
-            self.args.confirm_within.is_none() || edited.section.arbiter == snapshot.arbiter(),
+            self.change.confirm_within.is_none() || edited.section.arbiter == snapshot.arbiter(),
             "a rollback would not restore the arbiter; change it without --confirm-within"
         );
         Ok(edited)
     }
 
-    /// Has the directors try the change, shows the result, and applies it unless this is a dry run.
     fn apply(&self, edited: &Version, snapshot: &Snapshot) -> anyhow::Result<ApplyResponse> {
         let Snapshot { revision, running, .. } = snapshot;
         let settings = running.settings.limited_to(edited.settings);
         if edited.config == running.config && edited.settings == settings {
             return Ok(ApplyResponse { revision: *revision, ..ApplyResponse::default() });
         }
-        let within = self.args.confirm_within.map(|time| time.as_millis().try_into());
-        let request = ApplyRequest {
-            cluster_section: edited.shared_section(),
-            if_revision: Some(*revision),
-            if_settings: Some(serde_json::to_string(&settings)?),
-            message: self.args.message.clone().unwrap_or_else(|| format!("edit on {}", self.name)),
-            confirm_within_ms: within.transpose()?,
-            allow_empty: self.is_forced || edited.config == running.config,
-            ..ApplyRequest::default()
-        };
-        let send = |request| config::submit(self.target, &edited.config, request);
-        let mut tried = send(keep_serving::as_preflight(&request))?;
-        let mut result = tried.preflight.clone().context(
-            "the leader runs an earlier version, which can't try a change; finish the upgrade first",
-        )?;
-        let refusal = |outages: &[String]| {
-            refusal_with(outages, &format!("correct the edit, or {}", how_to_force()))
-        };
-        ensure!(self.is_forced || result.outages.is_empty(), refusal(&result.outages));
-        let forced = Vec::from_iter(result.outages.iter().map(|line| format!("warning: {line}")));
-        tried.warnings.extend(forced.clone());
-        result.warnings.extend(forced);
-        if self.args.dry_run {
-            return Ok(tried);
-        }
-        let asks = keep_serving::can_ask();
-        if asks || !self.args.output.json {
-            let plan = tried.changed_settings.iter().chain([&tried.plan_text]);
-            plan.chain(&tried.warnings)
-                .chain(&result.removals)
-                .for_each(|text| out::note(text.trim_end()));
-            if result.outages.is_empty() {
-                out::note(
-                    "the directors have tried the change, and no VIP that it lists would go down",
-                );
-            }
-        }
-        if asks {
-            keep_serving::ask_yes("Apply it?").map_err(Final)?;
-            // The question may have been open for long.
-            let again = send(keep_serving::as_preflight(&request))?;
-            let outages = again.preflight.unwrap_or_default().outages;
-            ensure!(outages.len() <= result.outages.len(), refusal(&outages));
-        }
-        let mut answer = send(request)?;
-        if self.args.output.json {
-            let further = result.warnings.iter().filter(|line| !answer.warnings.contains(line));
-            answer.warnings.extend(Vec::from_iter(further.cloned()));
-        } else {
-            answer.warnings.retain(|line| !tried.warnings.contains(line));
-        }
-        Ok(answer)
+        Change { if_revision: Some(*revision), ..self.change }.make(|request| {
+            let is_try = request.preflight;
+            let request = ApplyRequest {
+                cluster_section: edited.shared_section(),
+                if_settings: Some(serde_json::to_string(&settings)?),
+                message: self.message.clone(),
+                allow_empty: self.is_forced || edited.config == running.config,
+                ..request
+            };
+            let answer = config::submit(self.target, &edited.config, request)?;
+            ensure!(
+                !is_try || answer.preflight.is_some(),
+                "the leader runs an earlier version, which can't try a change; finish the upgrade first"
+            );
+            Ok(answer)
+        })
     }
 
     /// The daemon records the match, and takes what only its own file has: the arbiter.
@@ -333,7 +286,7 @@ impl Session<'_> {
         // If this call fails, the daemon's next poll does the same.
         drop(cluster_file::compare(self.target, answer.revision));
         // A reload is refused while a change waits for confirmation.
-        if self.args.confirm_within.is_some() {
+        if self.change.confirm_within.is_some() {
             return;
         }
         match self.target.ask(async |mut client| client.reload(ReloadRequest::default()).await) {
@@ -351,7 +304,7 @@ impl Session<'_> {
 
 /// A script's editor has changed the draft already, and must not run a second time.
 fn how_to_force() -> &'static str {
-    match keep_serving::can_ask() {
+    match has_operator() {
         true => "run the command again with --force",
         false => "run the command again with VISUAL=true and --force",
     }

@@ -235,6 +235,14 @@ fn merge(text: &str, sides: [&Version; 3]) -> anyhow::Result<String> {
     Ok(lines.collect::<String>() + &text)
 }
 
+/// Marks a text that an editor has saved after its draft was removed.
+pub(super) fn without_base(text: &str) -> String {
+    format!(
+        "{CONFLICT}the whole file: it was saved after its `leasehold edit` had ended, and undoes \
+         every change since then if you delete this line.\n{text}"
+    )
+}
+
 fn conflict_lines(text: &str) -> impl Iterator<Item = &str> {
     text.lines().filter(|line| line.starts_with(CONFLICT))
 }

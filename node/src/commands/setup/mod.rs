@@ -27,7 +27,7 @@ use leasehold_raft::identity::check_name;
 use super::config;
 use crate::args::{NamedHost, Setup};
 use crate::support::interrupt;
-use crate::support::keep_serving::{ask_yes, can_ask};
+use crate::support::question::{ask_yes, can_ask};
 use agent::Request;
 use package::Package;
 use remote::{Remote, on_all};

@@ -10,7 +10,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
 use super::ssh;
-use crate::support::keep_serving::can_ask;
+use crate::support::question::can_ask;
 
 /// Begins each line that answers this program. Other lines are the output of commands.
 pub(super) const MARK: &str = "@leasehold-setup ";

@@ -23,7 +23,7 @@ fn run(cluster: &Cluster, host: usize, command: &str, script: &str, typed: Optio
         |typed| format!("printf '{typed}' | script -qec '{command}' /dev/null"),
     );
     let line = format!(
-        "export PATH={0}:$PATH XDG_STATE_HOME={0}/state VISUAL= EDITOR='script-editor --wait'; {command} 2>&1; echo exit $?",
+        "export PATH={0}:$PATH XDG_STATE_HOME={0}/state SUDO_EDITOR= VISUAL= EDITOR='script-editor --wait'; {command} 2>&1; echo exit $?",
         folder.display()
     );
     member.host.run("sh", &["-c", &line]).expect("a shell")
@@ -145,13 +145,81 @@ fn an_edit_that_is_not_applied_is_kept_and_leaves_the_file_alone() -> Result<()>
     assert_eq!((read(&cluster, 0), revisions(&cluster)?), (file, 1));
 
     let twice = "if grep -q oops $1; then sed -i /oops/d $1; else echo oops >>$1; fi";
-    let accepted = run(&cluster, 0, "leasehold edit", twice, Some("y\\ny\\n"));
+    let accepted = run(&cluster, 0, "leasehold edit", twice, Some("\\ny\\n"));
     assert_has(&accepted, &["Edit it again?", "is now active", "exit 0"]);
     assert_has(&read(&cluster, 0), &["= 160", "= 89", "# unfinished"]);
 
     edit_with(&cluster, 0, "", "echo oops >>$1");
     assert_has(&edit_with(&cluster, 0, "--discard", "false"), &["is deleted", "exit 0"]);
     assert_has(&edit_with(&cluster, 0, "", "true"), &["nothing changed", "exit 0"]);
+    Ok(())
+}
+
+#[test]
+fn an_operator_behind_tee_is_asked_and_is_told_every_new_failure() -> Result<()> {
+    let cluster = serving()?;
+    cluster.nodes().iter().try_for_each(|node| node.host.sysctl("net.ipv4.ip_forward", "0"))?;
+    let script = r#"cat >>$1 <<END
+track_endpoint = { closed = -10 }
+[endpoint.closed]
+url = "tcp://127.0.0.1:9"
+[[virtual_server]]
+address = "192.168.1.100:80"
+real_server = [{ address = "192.168.1.8:80", check = [{ type = "tcp", connect_timeout_ms = 200 }] }]
+END"#;
+    let command = "SUDO_EDITOR=$EDITOR EDITOR=false leasehold edit 2>&1 | tee /dev/null";
+    let said = run(&cluster, 0, command, script, Some("n\\n"));
+    let (before_question, _) = said.split_once("Apply it?").expect(&said);
+    assert_has(before_question, &["endpoint closed", "192.168.1.8:80 fails", "ip_forward is 0"]);
+    assert!(!said.contains("no VIP") && revisions(&cluster)? == 1, "{said}");
+
+    // A script that is started on a terminal is not asked if nobody would see the question.
+    for quiet in [">/dev/null 2>&1", "</dev/null"] {
+        edit_with(&cluster, 0, "--discard", "false");
+        let command = format!("SUDO_EDITOR=false leasehold edit {quiet}");
+        let said =
+            run(&cluster, 0, &command, "sed -i 's/= 150/= 151/;t;s/= 151/= 152/' $1", Some("n\\n"));
+        assert_has(&said, &["exit 0"]);
+    }
+    assert_has(&cluster.cli(0, &["export"])?, &["= 152"]);
+    Ok(())
+}
+
+#[test]
+fn what_an_editor_saves_after_its_end_is_resumed_and_undoes_nothing() -> Result<()> {
+    let cluster = serving()?;
+    let draft = cluster.member_cli(0).data_dir.join("draft");
+    let late = read(&cluster, 0).replace("= 88", "= 89");
+    let save = || {
+        fs::create_dir_all(&draft).expect("a folder");
+        fs::write(draft.join("cluster.toml"), &late).expect("a draft");
+    };
+    let on_terminal = || run(&cluster, 0, "leasehold edit", "true", Some("y\\n"));
+    assert_has(&on_terminal(), &["has ended at once", "exit 0"]);
+    save();
+    cluster.cli(1, &["instance", "set", INSTANCE, "director.ds1.priority=170"])?;
+    assert_has(&on_terminal(), &["resuming", "88 -> 89", "exit 0"]);
+    // The edit is applied, so nothing shows any more what this text began with.
+    save();
+    assert_has(&on_terminal(), &["conflicts with another change in the whole file", "exit 1"]);
+    assert_has(&cluster.cli(0, &["export"])?, &["= 89", "= 170"]);
+    Ok(())
+}
+
+#[test]
+fn an_editing_command_asks_again_if_the_revision_has_changed_during_its_question() -> Result<()> {
+    let cluster = serving()?;
+    let operator = format!(
+        "for try in $(seq 300); do grep -qs anyway $SAID && break; sleep 0.1; done; {} >&2; printf 'y\\nn\\n'",
+        set("virtual_ipaddress+=192.168.1.101/24")
+    );
+    let command = format!(
+        "SAID=$XDG_STATE_HOME.said; ({operator}) | script -qfec 'leasehold instance rm {INSTANCE} --allow-empty' $SAID"
+    );
+    let said = run(&cluster, 0, &command, "false", None);
+    assert_eq!(said.matches("anyway?").count(), 2, "{said}");
+    assert_has(&said, &["192.168.1.101 of VI_1 would be removed", "exit 1"]);
+    assert_has(&cluster.cli(0, &["export"])?, &["192.168.1.101"]);
     Ok(())
 }
 

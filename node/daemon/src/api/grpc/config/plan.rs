@@ -26,6 +26,9 @@ use crate::api::grpc::wait::{POLL_INTERVAL, wait_for_reports};
 const REFUSAL_LINES: usize = 3;
 const REFUSAL_LINE_BYTES: usize = 1000;
 
+/// The remedy if a file is refused.
+pub const FILE_REMEDY: &str = "correct the file, or force it with a plain `leasehold apply`";
+
 const EFFECTS_UNKNOWN: &str = "warning: the leader has changed, so the VIPs that moved or went down \
                                are not named; see `leasehold status`";
 
@@ -45,7 +48,7 @@ impl ConfigService {
         let result = answer.preflight.unwrap_or_default();
         match result.outages.is_empty() {
             true => Ok(Some(result)),
-            false => Err(Status::failed_precondition(refusal(&result.outages))),
+            false => Err(Status::failed_precondition(refusal(&result.outages, FILE_REMEDY))),
         }
     }
 
@@ -159,13 +162,8 @@ async fn off_runtime<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(internal)
 }
 
-/// The message that refuses a file because of `outages`.
-pub fn refusal(outages: &[String]) -> String {
-    refusal_with(outages, "correct the file, or force it with a plain `leasehold apply`")
-}
-
 /// The message that refuses a change because of `outages`.
-pub fn refusal_with(outages: &[String], remedy: &str) -> String {
+pub fn refusal(outages: &[String], remedy: &str) -> String {
     let shorten = |line: &String| line[..line.floor_char_boundary(REFUSAL_LINE_BYTES)].to_owned();
     let mut lines: Vec<_> = outages.iter().take(REFUSAL_LINES).map(shorten).collect();
     if outages.len() > REFUSAL_LINES {
