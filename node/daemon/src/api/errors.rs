@@ -146,8 +146,9 @@ pub fn reworded(status: &Status, message: String) -> Status {
 pub(super) fn assert_refusal(status: &Status, code: RefusalCode, words: &str) {
     use leasehold_proto::refusal::code_of;
     assert_eq!(code_of(&reworded(status, String::new())), Some(code));
-    assert!(status.message().contains(words), "{status}");
-    assert_eq!(code_of(&Status::new(status.code(), status.message())), Some(code));
+    let text = status.message();
+    assert!(text.contains(words), "{text}");
+    assert_eq!(code_of(&Status::new(status.code(), text)), Some(code));
 }
 
 #[cfg(test)]
@@ -183,22 +184,6 @@ mod tests {
             )
         );
         assert_eq!(conflict(Revision(7), Revision(9), None).code(), tonic::Code::Aborted);
-    }
-
-    #[test]
-    fn a_change_that_a_member_cannot_read_is_refused_with_a_code() {
-        let member = leasehold_raft::state::Member {
-            name: "ds1".to_owned(),
-            address: String::new(),
-            role: leasehold_model::Role::Director,
-            drained: false,
-            votes: true,
-            incarnation: 1,
-            format: 8,
-        };
-        let state = State { members: [(NodeId(1), member)].into(), ..State::default() };
-        let refusal = check_supported(&state, &Command::Transaction(Vec::new())).unwrap_err();
-        assert_refusal(&refusal, RefusalCode::OlderMember, "runs an earlier version");
     }
 
     /// The command lines of 0.2.0 and 0.3.0 choose their advice by these words.

@@ -112,7 +112,11 @@ impl ConfigService {
 
 #[cfg(test)]
 mod tests {
+    use leasehold_model::{NodeId, RefusalCode};
+    use leasehold_raft::state::Member;
+
     use super::*;
+    use crate::api::errors::assert_refusal;
 
     #[test]
     fn a_message_is_text_of_a_bounded_length() {
@@ -127,5 +131,28 @@ mod tests {
             "the message contains the control character \\u{1b}; use only text and line breaks";
         assert_eq!(why("\u{1b}[2J"), escape);
         assert!(message("a\rb").is_err());
+    }
+
+    #[test]
+    fn a_setting_that_a_member_cannot_read_is_refused_before_it_is_forwarded_or_planned() {
+        let text = "[[virtual_server]]\naddress = '192.0.2.1:80'\ncheck = { type = 'tcp' }\n\
+                    [[virtual_server.real_server]]\naddress = '10.0.0.8:80'";
+        let config = document::parse_toml("", text).0.unwrap();
+        let with_format = |format| {
+            let member = Member {
+                name: "ds1".to_owned(),
+                address: String::new(),
+                role: Role::Director,
+                drained: false,
+                votes: true,
+                incarnation: 1,
+                format,
+            };
+            let state = State { members: [(NodeId(1), member)].into(), ..State::default() };
+            locally(&config, &state, true)
+        };
+        with_format(12).unwrap();
+        let refusal = with_format(11).unwrap_err();
+        assert_refusal(&refusal, RefusalCode::OlderMember, "ds1 runs an earlier version");
     }
 }
