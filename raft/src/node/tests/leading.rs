@@ -10,6 +10,7 @@ use tonic::Code;
 
 use super::cluster::{Cluster, ELECTION_MIN, NEVER, TTL, is_done, token, within};
 use crate::leadership::Reason;
+use crate::node::settings::STORE_LIMIT;
 use crate::node::{ElectionError, NotLeader, ProposeError};
 
 fn nodes(ids: impl IntoIterator<Item = u64>) -> Vec<NodeId> {
@@ -27,7 +28,7 @@ impl crate::node::RaftNode {
 /// Commits an entry and kills the leader. Returns the time until which the voters refuse any
 /// election that a timeout starts.
 async fn kill_leader(cluster: &mut Cluster) -> Instant {
-    let refused_until = Instant::now() + crate::node::settings::STORE_LIMIT;
+    let refused_until = Instant::now() + STORE_LIMIT;
     cluster.applied(within(cluster.raft(1).propose(token(0))).await.unwrap().index).await;
     cluster.kill(1);
     refused_until
