@@ -5,6 +5,7 @@ mod alerts;
 pub(crate) mod ancestry;
 mod attachments;
 mod client_probes;
+mod formats;
 pub(crate) mod joining;
 pub(crate) mod keys;
 mod machine;
@@ -27,7 +28,8 @@ use leasehold_proto::peer::lease_server::LeaseServer;
 use leasehold_raft::lease::Timing;
 use leasehold_raft::network::{Channels, RaftService};
 use leasehold_raft::node::{RaftNode, RaftSettings};
-use leasehold_raft::store::{self};
+use leasehold_raft::state::FORMAT;
+use leasehold_raft::store;
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
 
@@ -157,6 +159,9 @@ async fn serve(
         tokio::spawn(invent_reports(raft.clone()));
     }
     tokio::spawn(note_leadership(parts.clone(), raft.clone()));
+    if parts.format < FORMAT {
+        tokio::spawn(formats::judge(parts.clone(), raft.clone()));
+    }
     tokio::spawn(membership::reconcile(raft.clone()));
     tokio::spawn(note_voters(parts.clone(), raft.clone()));
     if parts.shape.has_arbiter && parts.role() == Role::Director {

@@ -9,14 +9,14 @@ use leasehold_raft::leadership::Reason;
 use leasehold_raft::lease::{Profile, Timing};
 use leasehold_raft::node::Proposed;
 use leasehold_raft::state::{
-    Cause, Command, ForkId, MigrationChange, Note, Outcome, Part, State, TimingSource,
+    Cause, Command, FORMAT, ForkId, MigrationChange, Note, Outcome, Part, State, TimingSource,
 };
 use serde_json::json;
 use tokio::sync::mpsc;
 
 use super::ancestry::Ancestry;
 use super::joining::{CLUSTER, FOUNDER};
-use super::{Parts, RaftNode, migration};
+use super::{Parts, RaftNode, formats, migration};
 use crate::keepalived::INSTANCES;
 use crate::network::{DaemonRun, Moved, address_of};
 use crate::plant::Plant;
@@ -316,10 +316,21 @@ async fn configure(parts: &Parts, raft: &RaftNode) -> Result<(), String> {
     // All hosts restore the address at the same time, whereas real daemons take turns. Drafts of
     // several entries would keep replacing each other, so use a single entry for this change.
     let restores_address = number % 4 == 1;
-    let done = if number.is_multiple_of(3) && !restores_address {
-        in_parts(raft, &state, &config).await?
-    } else {
-        propose(raft, Command::apply_whole(config, Some(state.revision), Note::default())).await?
+    let commit = async |config: Config| match number.is_multiple_of(3) && !restores_address {
+        true => in_parts(raft, &state, &config).await,
+        false => {
+            propose(raft, Command::apply_whole(config, Some(state.revision), Note::default())).await
+        }
+    };
+    let done = match number % 5 {
+        4 => match commit(formats::with_newest_setting(config.clone())).await {
+            Err(why) if state.common_format() < FORMAT => {
+                parts.world.lock().note(parts.host(), "too_new", &json!(why));
+                commit(config).await?
+            }
+            done => done?,
+        },
+        _ => commit(config).await?,
     };
     let Outcome::Applied { revision, changed: true } = done.outcome else {
         return Err(format!("{:?}", done.outcome));
