@@ -160,7 +160,7 @@ pub enum Bench {
     Narrow(Narrow),
     /// Upgrade and roll back one member at a time, while the configuration keeps changing
     Upgrade {
-        /// The binary of version 0.1.0
+        /// The binary of the previous release
         #[arg(long, value_name = "BINARY")]
         from: PathBuf,
     },

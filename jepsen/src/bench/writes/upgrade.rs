@@ -1,4 +1,4 @@
-//! A rolling upgrade from version 0.1.0, and a rollback, while the configuration keeps changing.
+//! A rolling upgrade, and a rollback, while the configuration keeps changing.
 //!
 //! A writer keeps adding real servers through each member in turn, using that member's own binary.
 //! After each step, every acknowledged real server must be in the configuration.
@@ -114,8 +114,7 @@ fn document() -> String {
     (1..).zip(VIPS).map(served).collect::<String>() + &toml(SERVERS, 2).replace("lb_algo", &padded)
 }
 
-/// Adds real servers one at a time, never concurrently. The old version edits the document on the
-/// client, so its changes would lose every race against the new version's changes.
+/// Adds real servers one at a time, never concurrently.
 fn write(writers: &[Mutex<Writer>], done: &AtomicBool) {
     let turns = (0..62_500).zip(writers.iter().cycle());
     for (nth, writer) in turns.take_while(|_| !done.load(Ordering::Relaxed)) {
@@ -227,13 +226,17 @@ impl Upgrade<'_> {
         self.cluster.wait_longer_for("a snapshot to arrive", TIMEOUT, arrived)
     }
 
-    /// Checks that the old binary refuses the member's data and exits. This also proves that the
-    /// log has entries in the new format.
+    /// Uses a setting of the new format, and checks that the old binary then refuses the member's data.
     fn refuse(&mut self, index: usize, old: &Path, new: &Path) -> Result<()> {
+        self.cluster.cli(index, &["global", "set", "expire_nodest_conn=true"])?;
+        let has_setting =
+            |export: &Result<String>| export.iter().any(|text| text.contains("nodest"));
+        let export = || self.cluster.cli(index, &["export", "--local"]);
+        self.cluster.eventually("the setting", export, has_setting)??;
         self.cluster.stop(index)?;
         self.cluster.replace_binary(index, old);
         self.cluster.launch_again(index)?;
-        self.cluster.daemon(index)?.wait_for_line("reads format 1 only", SOON)?;
+        self.cluster.daemon(index)?.wait_for_line("reads only up to format", SOON)?;
         self.cluster.daemon(index)?.wait(SOON)?;
         self.cluster.replace_binary(index, new);
         self.cluster.run(index)
