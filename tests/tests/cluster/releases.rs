@@ -113,6 +113,7 @@ fn serves_after_the_printed_removal(release: &str) -> Result<()> {
     )??;
     let status =
         cluster.eventually("the condition", || cluster.cli(0, &["status"]), names_only_ds2)??;
+    assert!(status.contains("DOWN: 0 of 2 instances served"), "{status}");
     let seen = observer.snapshot();
     assert_eq!(VIPS.map(|vip| seen.last_reply(vip)), [None, None]);
 

@@ -116,12 +116,16 @@ impl Presence {
     #[must_use]
     pub fn is_served(&self, group: GroupId, lease: &Lease) -> bool {
         let holder = lease.holder.and_then(|node| Some((node, self.state.members.get(&node)?)));
-        let holder = holder.filter(|_| !self.closed.contains(&group));
+        let holder = holder.filter(|_| !self.closed.contains(&group) && !self.has_too_old_member());
         holder.is_some_and(|(node, member)| match self.no_quorum {
             None => self.absence(node, member).is_none(),
             // Renewals may still pass where Raft does not.
             Some(_) => self.liveness.has_quorum && !self.liveness.failed.contains_key(&node),
         })
+    }
+
+    fn has_too_old_member(&self) -> bool {
+        self.state.too_old_members().next().is_some()
     }
 
     /// How many instances the member serves.
@@ -168,6 +172,9 @@ impl Presence {
         }
         if let Some(lost) = &self.no_quorum {
             return Some(format!("no quorum: {}", lost.voters));
+        }
+        if self.has_too_old_member() {
+            return Some("a member last ran version 0.1.0".to_owned());
         }
         let lost = lease.holder.map(|node| format!("{} is unreachable", self.state.name_of(node)));
         let next = match prospect {

@@ -226,15 +226,17 @@ impl State {
         self.started_members().map(|member| member.format).min().unwrap_or(FIRST)
     }
 
-    /// The members whose last start was with a version that does not read `format`.
-    pub fn members_before(&self, format: u8) -> impl Iterator<Item = &Member> {
-        self.started_members().filter(move |member| member.format < format)
+    /// The members that last ran version 0.1.0, and so keep this version from serving.
+    pub fn too_old_members(&self) -> impl Iterator<Item = &Member> {
+        self.started_members()
+            .filter(|member| member.format < VOTER_RENEWALS && !self.renews_with_voters())
     }
 
     /// The reason to refuse `command`, if a member runs a version that cannot read it.
     #[must_use]
     pub fn unsupported_reason(&self, command: &Command) -> Option<String> {
-        let old = self.members_before(command.format()).next()?;
+        let format = command.format();
+        let old = self.started_members().find(|member| member.format < format)?;
         Some(format!(
             "{} runs an earlier version, which does not support this change; upgrade it first",
             old.name
@@ -282,7 +284,9 @@ impl State {
         ];
         let used = parts.into_iter().filter_map(|(format, is_used)| is_used.then_some(format));
         let draft = self.draft.iter().map(|draft| &*draft.config);
-        let documents = self.history.documents().chain(draft).chain([&*self.config]);
+        let previous = self.unconfirmed.iter().map(|change| &*change.config);
+        let documents =
+            self.history.documents().chain(draft).chain(previous).chain([&*self.config]);
         format_of_all(documents, used.fold(FIRST, u8::max))
     }
 

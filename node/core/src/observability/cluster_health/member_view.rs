@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_model::{Code, Condition, ForeignMaster, MemberReport, Severity};
-use leasehold_raft_core::state::{Member, State, VOTER_RENEWALS};
+use leasehold_raft_core::state::{Member, State};
 
 use super::own_report::list_own_report;
 use super::{ClusterHealth, Collector, ListedCondition, flapping};
@@ -161,7 +161,7 @@ impl MemberView<'_> {
 
 /// Adds the members that keep a cluster which version 0.1.0 has stored from serving.
 fn add_old_members<'a>(found: &mut Collector<'a>, state: &'a State) {
-    for Member { name, .. } in state.members_before(VOTER_RENEWALS) {
+    for Member { name, .. } in state.too_old_members() {
         let why = "it last ran version 0.1.0, and until that changes this version serves no VIP";
         let remedy = format!(
             "start it with this version or, if it is lost for good, run `leasehold member remove \

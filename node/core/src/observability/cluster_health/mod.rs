@@ -283,7 +283,8 @@ fn headline(
 ) -> String {
     let down = || conditions.iter().filter(|condition| condition.severity == Severity::Down);
     // Such a member does not know what the others serve.
-    if let Some(condition) = down().find(|condition| condition.instances.is_empty()) {
+    let mut of_member = down().filter(|condition| condition.instances.is_empty());
+    if let Some(condition) = of_member.find(|found| found.code != Code::MemberTooOld) {
         let known =
             [(Code::Removed, "was removed"), (Code::ForkLost, "has lost a fork of the history")];
         let found = known.into_iter().find(|(code, _)| *code == condition.code);
