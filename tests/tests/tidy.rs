@@ -89,7 +89,7 @@ const IMPURE: [&str; 16] = [
 
 /// The command types of the lease protocol's inner state machines. Only the code in `DRIVE_INNER`
 /// may use these types, because a second driver loop would diverge from the product's loop.
-const INNER: [&str; 2] = ["HolderCommand", "GrantorCommand"];
+const INNER: [&str; 1] = ["HolderCommand"];
 const DRIVE_INNER: [&str; 3] = ["raft/core/", "node/core/", "jepsen/model/src/"];
 
 /// The usual names of the product's messages, and the ways to look at their words. The rule can't see

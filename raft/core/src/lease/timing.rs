@@ -32,12 +32,10 @@ pub struct Timing {
     /// How long a confirmed renewal is valid, counted from when it was sent.
     pub ttl: Duration,
     pub renew_interval: Duration,
-    /// The pause before a failed renewal is retried. It also bounds how long large messages may
+    /// The pause before a failed report is retried. It also bounds how long large messages may
     /// delay a heartbeat.
     pub heartbeat: Duration,
-    /// The interval between an idle leader's heartbeats. Defaults to `heartbeat`. If this interval
-    /// is longer than `renew_interval`, the confirmation rounds for renewals are the only
-    /// heartbeats.
+    /// The interval between an idle leader's heartbeats. Defaults to `heartbeat`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub idle_heartbeat: Option<Duration>,
     /// Raft's election timeout is chosen at random between `election_min` and `election_max`.
@@ -46,8 +44,7 @@ pub struct Timing {
     /// The holder stops this much earlier and a voter waits this much longer, to cover the time
     /// between reading a clock and acting on it.
     pub margin: Duration,
-    /// A renewal may be delayed by an election plus this much, without a healthy holder losing its
-    /// lease.
+    /// How late a member may wake up without counting as stalled.
     pub slack: Duration,
     /// How much faster one member's clock may run than another's, in parts per million.
     pub max_clock_drift_ppm: u32,
@@ -170,8 +167,7 @@ impl Timing {
         self.renew_interval.saturating_mul(2)
     }
 
-    /// The longest time that the loss of a leader can leave a healthy holder without a confirmed
-    /// renewal.
+    /// The longest time that the loss of a leader can leave a member's reports without a reply.
     #[must_use]
     pub fn leader_loss(&self) -> Duration {
         let detection = self.election_max.saturating_mul(2);

@@ -422,8 +422,7 @@ impl State {
         }
         member.format = format;
         if incarnation == member.incarnation {
-            // The daemon repeated this entry to announce its format, which older members did not
-            // record.
+            // Versions up to 0.5.0 repeat this entry, because 0.1.0 did not record the format.
             return Outcome::Done;
         }
         member.incarnation = incarnation;

@@ -340,7 +340,7 @@ impl Leader {
         }
     }
 
-    /// Detects a late wake-up. A stalled leader has not read the renewals that arrived meanwhile,
+    /// Detects a late wake-up. A stalled leader has not read the reports that arrived meanwhile,
     /// and must not treat their senders as unreachable (etcd#15247).
     fn detect_stall(&mut self, now: BootNanos) {
         let late = now.since(self.wake);

@@ -1,4 +1,4 @@
-//! Tracks whether members keep up with the log, from the log index in their renewals.
+//! Tracks whether members keep up with the log, from the log index in their reports.
 //!
 //! A director may apply entries too slowly, or its link may drop full-sized packets. Heartbeats and
 //! renewals are small and still get through. Such a director stays eligible, but never learns of a

@@ -2,7 +2,7 @@
 //!
 //! A round visits every group and director, so it runs only when something has changed or is due.
 //! After a round comes a pause that is longer than the round. One round can trigger the next, so
-//! with thousands of groups the leader would otherwise have no time for renewals.
+//! with thousands of groups the leader would otherwise have no time for reports.
 
 use std::time::Duration;
 

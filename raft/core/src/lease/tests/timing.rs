@@ -89,7 +89,7 @@ fn huge_settings_do_not_overflow() {
 }
 
 #[test]
-fn the_holder_stops_before_the_grantor_expires_the_lease() {
+fn the_holder_stops_before_a_voter_has_waited_the_lease_out() {
     let timing = timing();
     assert_eq!(timing.holder_deadline(at(5000)), at(5980));
     // The ttl of 1000 ms, plus 1 % drift, plus the margin of 20 ms.

@@ -57,8 +57,7 @@ fn each_lease_change_in_a_batch_has_its_own_outcome() {
     assert_eq!((log.holder(WEB), log.holder(MAIL)), ((Some(A), epoch), (Some(b), epoch)));
 }
 
-/// A daemon announces its format again during a rolling upgrade, because the first release omits
-/// the format from the log.
+/// Versions up to 0.5.0 announce their format again, because 0.1.0 did not record it.
 #[test]
 fn announcing_a_format_again_ends_no_lease() {
     let (mut log, _) = log();
