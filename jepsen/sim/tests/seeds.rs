@@ -78,7 +78,7 @@ fn the_faults_include_revocations_and_changes_of_timing_and_voters() {
 #[test]
 fn a_setting_of_the_current_format_waits_for_the_last_member_of_the_format_before() {
     let run = simulate(&["--seed", "4", "--hours", "0.05", "--trace"]);
-    let was_refused = text(&run).contains("runs an earlier version");
+    let was_refused = text(&run).contains("(\"too_new\", ");
     assert!(run.status.success() && was_refused, "{}", text(&run));
 }
 

@@ -322,15 +322,16 @@ async fn configure(parts: &Parts, raft: &RaftNode) -> Result<(), String> {
             propose(raft, Command::apply_whole(config, Some(state.revision), Note::default())).await
         }
     };
-    let done = match number % 5 {
-        4 => match commit(formats::with_newest_setting(config.clone())).await {
-            Err(why) if state.common_format() < FORMAT => {
+    let is_mixed = state.common_format() < FORMAT;
+    let done = match is_mixed || number.is_multiple_of(5) {
+        true => match commit(formats::with_newest_setting(config.clone())).await {
+            Err(why) if is_mixed => {
                 parts.world.lock().note(parts.host(), "too_new", &json!(why));
                 commit(config).await?
             }
             done => done?,
         },
-        _ => commit(config).await?,
+        false => commit(config).await?,
     };
     let Outcome::Applied { revision, changed: true } = done.outcome else {
         return Err(format!("{:?}", done.outcome));

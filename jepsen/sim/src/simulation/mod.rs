@@ -167,7 +167,7 @@ impl Simulation {
         let ledger = Arc::default();
         // Every fourth cluster begins on an old version, and is upgraded as its daemons restart. A
         // host's first run only joins. That version has no client checks.
-        let old_runs = 2 * u64::from(seed.is_multiple_of(4));
+        let old_runs = 6 * u64::from(seed.is_multiple_of(4));
         let scratch = scratch.to_owned();
         let (listed, moved) = (0..hosts, Moved::default());
         let site = Environment {
