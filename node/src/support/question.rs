@@ -1,12 +1,37 @@
 //! Asks the operator for a yes or a no.
 
+use std::fs;
 use std::io::IsTerminal;
+use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
 use leasehold_daemon::support::out;
 
+/// How many programs of a pipeline are followed.
+const PIPELINE_MAX: usize = 8;
+
 pub(crate) fn can_ask() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
+}
+
+/// Whether stderr is a terminal, or a pipeline that `tee` or `cat` shows on a terminal. A script that
+/// captures the output has a pipe too, and would wait for the answer to a question that nobody sees.
+pub(crate) fn is_stderr_shown() -> bool {
+    let file = |process: &Path, fd: &str| fs::read_link(process.join("fd").join(fd)).ok();
+    let reader_of = |output: Option<PathBuf>| {
+        let pipe = output.filter(|name| name.to_string_lossy().starts_with("pipe:"))?;
+        let mut processes = fs::read_dir("/proc").ok()?.flatten().map(|entry| entry.path());
+        processes.find(|process| file(process, "0").as_ref() == Some(&pipe))
+    };
+    let shows_on_terminal = |process: PathBuf| {
+        let program = fs::read_to_string(process.join("comm")).unwrap_or_default();
+        let output = file(&process, "1").unwrap_or_default().display().to_string();
+        matches!(program.trim(), "tee" | "cat")
+            && ["/dev/pts/", "/dev/tty", "/dev/console"].iter().any(|name| output.starts_with(name))
+    };
+    let first = reader_of(file(Path::new("/proc/self"), "2"));
+    let pipeline = std::iter::successors(first, |process| reader_of(file(process, "1")));
+    std::io::stderr().is_terminal() || pipeline.take(PIPELINE_MAX).any(shows_on_terminal)
 }
 
 /// Fails unless the operator agrees.
@@ -22,7 +47,7 @@ pub(crate) fn offer(question: &str) -> anyhow::Result<()> {
 fn ask(question: &str, agreements: &[&str]) -> anyhow::Result<()> {
     out::note(question);
     // Nobody would see a question in a log.
-    if !out::is_stderr_read_by_caller() && std::io::stdout().is_terminal() {
+    if !is_stderr_shown() && std::io::stdout().is_terminal() {
         out::data(question)?;
     }
     let mut reply = String::new();

@@ -6,15 +6,15 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, ensure};
-use leasehold_daemon::support::out;
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
+
+use crate::support::question::is_stderr_shown;
 
 /// Whether somebody types on a terminal and sees the output, if only through `tee`. Whoever can use
 /// an editor can also answer a question.
 pub(super) fn has_operator() -> bool {
-    std::io::stdin().is_terminal()
-        && (out::is_stderr_read_by_caller() || std::io::stdout().is_terminal())
+    std::io::stdin().is_terminal() && (std::io::stdout().is_terminal() || is_stderr_shown())
 }
 
 /// A command for the shell, so it may have arguments.

@@ -94,7 +94,8 @@ struct Session<'a> {
 }
 
 impl Session<'_> {
-    fn run(&self, editor: &Editor) -> anyhow::Result<()> {
+    /// Returns whether the editor may have opened a window, and may still save.
+    fn run(&self, editor: &Editor) -> anyhow::Result<bool> {
         let (snapshot, _) = self.snapshot()?;
         let unsaved_work = self.draft.unsaved_work();
         if self.draft.path().exists() && (unsaved_work.is_some() || !self.is_untouched()) {
@@ -131,7 +132,8 @@ impl Session<'_> {
                 bail!("the editor left an empty file, so nothing was changed");
             }
             edited?;
-            if has_operator() && opened.elapsed().as_secs() < 2 && self.is_untouched() {
+            let may_save = has_operator() && opened.elapsed().as_secs() < 2 && self.is_untouched();
+            if may_save {
                 out::note(
                     "the editor has ended at once; if it opens a window, make it wait, as in `code \
                      --wait`; the next `leasehold edit` resumes what you still save",
@@ -147,20 +149,20 @@ impl Session<'_> {
                     out::fail(&error);
                     offer("Edit it again?")?;
                 }
-                result => return result,
+                result => return result.map(|()| may_save),
             }
         }
     }
 
     /// Keeps the draft if it has anything that is neither applied nor in the cluster file.
-    fn end(self, result: anyhow::Result<()>) -> anyhow::Result<()> {
-        let is_untouched = self.is_untouched();
-        // An editor that has opened a window may still save, and that text needs its base.
-        if result.is_ok() && is_untouched && has_operator() {
-            return result;
+    fn end(self, result: anyhow::Result<bool>) -> anyhow::Result<()> {
+        // What the editor still saves needs its base.
+        if matches!(result, Ok(true)) {
+            return Ok(());
         }
+        let result = result.map(drop);
         let is_applied = result.is_ok() && !self.change.dry_run;
-        let is_changed = self.draft.path().exists() && !is_untouched;
+        let is_changed = self.draft.path().exists() && !self.is_untouched();
         if is_applied || (!is_changed && self.draft.unsaved_work().is_none()) {
             return result.and(self.draft.remove());
         }

@@ -174,14 +174,19 @@ END"#;
     assert!(!said.contains("no VIP") && revisions(&cluster)? == 1, "{said}");
 
     // A script that is started on a terminal is not asked if nobody would see the question.
-    for quiet in [">/dev/null 2>&1", "</dev/null"] {
+    for quiet in [">/dev/null 2>&1", "</dev/null", "2>&1 | tail -1"] {
         edit_with(&cluster, 0, "--discard", "false");
         let command = format!("SUDO_EDITOR=false leasehold edit {quiet}");
-        let said =
-            run(&cluster, 0, &command, "sed -i 's/= 150/= 151/;t;s/= 151/= 152/' $1", Some("n\\n"));
+        let said = run(
+            &cluster,
+            0,
+            &command,
+            "sed -i 's/= 150/= 151/;t;s/= 151/= 152/;t;s/= 152/= 153/' $1",
+            Some("n\\n"),
+        );
         assert_has(&said, &["exit 0"]);
     }
-    assert_has(&cluster.cli(0, &["export"])?, &["= 152"]);
+    assert_has(&cluster.cli(0, &["export"])?, &["= 153"]);
     Ok(())
 }
 
