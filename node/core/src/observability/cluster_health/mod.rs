@@ -235,6 +235,7 @@ impl ClusterHealth {
             // which is the subject of the loss.
             let may_overrule = conditions.iter().any(|found| !found.subject.is_empty());
             for found in conditions.iter_mut().filter(|found| found.code == Code::NoQuorum) {
+                found.omits_recovery |= !may_overrule;
                 found.remedy = match may_overrule {
                     true => format!("only if you want to overrule, {}", found.remedy),
                     false => "resolve the fork first".to_owned(),

@@ -17,7 +17,7 @@ pub(super) fn locally(config: &Config, state: &State, allow_empty: bool) -> Resu
     if let Some(error) = first_error(config) {
         return Err(Status::invalid_argument(error));
     }
-    is_readable(config, state)?;
+    require_readable(config, state)?;
     refuse_if(addresses::refuse(config, state))?;
     if config.instances.is_empty() && !allow_empty {
         return Err(Status::invalid_argument(
@@ -30,7 +30,7 @@ pub(super) fn locally(config: &Config, state: &State, allow_empty: bool) -> Resu
 
 /// Refuses a setting that a member can't read. A dry run would not find that, and an older leader
 /// could not even parse the request.
-fn is_readable(config: &Config, state: &State) -> Result<(), Status> {
+fn require_readable(config: &Config, state: &State) -> Result<(), Status> {
     let config = config.clone().into();
     check_supported(state, &Command::Apply { config, if_revision: None, note: None })
 }
@@ -68,7 +68,7 @@ impl ConfigService {
     /// Fails if this cluster cannot serve an otherwise valid configuration.
     pub(super) async fn validate_in_cluster(&self, config: &Config) -> Result<(), Status> {
         let state = self.state();
-        is_readable(config, &state)?;
+        require_readable(config, &state)?;
         refuse_if(addresses::refuse(config, &state))?;
         self.validate_by_reports(config).await?;
         refuse_if(addresses::refuse_by_name(config, &state).await)
