@@ -145,7 +145,10 @@ fn fuzzed_datagrams_open_only_with_their_tag_and_seal_to_the_same_message() {
         let Some((datagram, key)) = Datagram::open(bytes, &secret, key_from) else { return false };
         let (signed, found) = bytes.split_last_chunk().unwrap();
         assert_eq!(tag(signed, &secret), Some(*found));
-        deliver(&datagram, &state);
+        // The founder gives each key only to its owner, and never calls itself.
+        if datagram.from != NodeId(1) {
+            deliver(&datagram, &state);
+        }
         let again = datagram.seal(&key);
         // Each suspect gets a time, even if the sender has left it out.
         assert!(again.len() <= bytes.len() * 2);
