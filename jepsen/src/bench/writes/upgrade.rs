@@ -228,7 +228,7 @@ impl Upgrade<'_> {
 
     /// Uses a setting of the new format, and checks that the old binary then refuses the member's data.
     fn refuse(&mut self, index: usize, old: &Path, new: &Path) -> Result<()> {
-        self.cluster.cli(index, &["global", "set", "expire_nodest_conn=true"])?;
+        self.cluster.cli(index, &["global", "set", "expire_nodest_conn=false"])?;
         let has_setting =
             |export: &Result<String>| export.iter().any(|text| text.contains("nodest"));
         let export = || self.cluster.cli(index, &["export", "--local"]);
