@@ -1,7 +1,7 @@
 //! Tests of a cluster that version 0.1.0 has stored.
 
 use leasehold_raft_core::lease::Profile;
-use leasehold_raft_core::state::{FORMAT, VOTER_RENEWALS};
+use leasehold_raft_core::state::{FORMAT, TimingSource, VOTER_RENEWALS};
 
 use super::*;
 
@@ -68,4 +68,19 @@ fn the_lease_of_a_removed_member_is_waited_out() {
     }
     site.run(10);
     assert_eq!(answering(&site), [DS2]);
+}
+
+#[test]
+fn a_longer_ttl_is_kept_until_the_old_leases_are_waited_out() {
+    let mut site = without_ds1();
+    let [from, to] = [Profile::Relaxed, Profile::Default].map(Timing::profile).map(Box::new);
+    site.commit(Command::Retime { from, to, choice: TimingSource::Manual });
+    let keeps_longer = |site: &LeaderWithDirectors| site.state.retimed.unwrap().longer.is_some();
+    site.run(100);
+    assert!(keeps_longer(&site));
+    site.commit(Command::Remove { node: DS1 });
+    site.run(9);
+    assert!(keeps_longer(&site));
+    site.run(10);
+    assert!(!keeps_longer(&site));
 }
