@@ -115,3 +115,13 @@ impl BareHosts {
         self.run(&format!("ssh -T {name} 'cd /run; sh -e' <commands"))
     }
 }
+
+impl Drop for BareHosts {
+    /// A failed test shows what the daemons have logged.
+    fn drop(&mut self) {
+        for host in self.servers.iter().map(Process::host).filter(|_| std::thread::panicking()) {
+            let logs = host.run("sh", &["-c", "tail -n 30 /run/leasehold*.log || true"]);
+            eprintln!("--- {}\n{}", host.label(), logs.unwrap_or_default());
+        }
+    }
+}
