@@ -12,6 +12,9 @@ use crate::nemesis::Fault;
 /// A daemon that has not stopped after this long loses its power.
 const STOPS_WITHIN: u64 = 30 * SECOND;
 
+/// A recovered member has started and elected itself after this long.
+const RECOVERED_LEADS_WITHIN: u64 = 5 * SECOND;
+
 /// One round of a run with `--members`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Act {
@@ -237,6 +240,12 @@ impl Simulation {
             Err(why) => return self.fail(format!("recover failed on host {host}: {why}")),
         }
         self.power_on(host);
+        // A follower applies entries before its own disk has them, so the disk may lack even the first
+        // configuration. The operator then applies that again.
+        if self.hosts[host].applied.config.instances.is_empty() {
+            self.wait(RECOVERED_LEADS_WITHIN)?;
+            self.inject(Fault::Configure { host });
+        }
         if self.wait_until(self.heal_limit(), |this| this.answers(host))? {
             return Ok(());
         }
