@@ -49,8 +49,9 @@ impl Health {
 /// The better health, and then the ability to get a cloud's addresses. Greater is better.
 pub(crate) type Soundness = Reverse<(Health, bool)>;
 
-/// The key by which eligible directors rank: soundness, then priority.
-pub(crate) type Fitness = (Soundness, u8);
+/// The key by which eligible directors rank: soundness, then priority, and then the weights of those
+/// that have no priority.
+pub(crate) type Fitness = (Soundness, u8, i16);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rank {
@@ -117,7 +118,16 @@ impl Rank {
 
     pub(crate) fn fitness(&self) -> Fitness {
         // A failure that was measured ranks below other suspicions.
-        (self.soundness(), if self.access.failed_lately { 0 } else { self.priority })
+        let priority = if self.access.failed_lately { 0 } else { self.priority };
+        (self.soundness(), priority, if priority == 0 { self.delta } else { 0 })
+    }
+
+    /// The priority in words, as in "ds1 has priority 150".
+    pub(crate) fn describe_priority(&self) -> String {
+        match self.priority {
+            0 => "no priority".to_owned(),
+            priority => format!("priority {priority}"),
+        }
     }
 
     /// Whether health or tracking speaks for this director rather than for `other`.

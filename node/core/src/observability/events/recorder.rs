@@ -18,7 +18,7 @@ use super::{ms, time_of_day};
 use crate::lease::leader::{PlacementInput, Reports};
 use crate::lease::renewals::Liveness;
 use crate::placement::timers::JOINS_WITHIN;
-use crate::placement::{Candidacy, Comparison, Director, Rank, describe_bar};
+use crate::placement::{Candidacy, Comparison, Director, describe_bar};
 
 /// An event about a member is sent again after this many ttls, if the journal still lacks it.
 const REPEAT_AFTER: u32 = 5;
@@ -298,17 +298,20 @@ fn move_reason(
         Some((directors[index].name, &candidacies[index]))
     };
     let (from, own) = of(&moved.from)?;
-    let Rank { priority: effective, delta, .. } = &own.rank;
     let impaired = || own.impairment().map(|condition| condition.text());
     if let Some(why) = own.bars().next().map(describe_bar).or_else(impaired) {
         return Some(format!("{from}: {why}"));
     }
     let (to, rival) = of(&moved.to).filter(|_| moved.cause == Cause::Preempted)?;
-    let tracked = match (delta, own.remark()) {
+    let tracked = match (own.rank.delta, own.remark()) {
         (0, None) => String::new(),
         (0, Some(remark)) => format!(" ({remark})"),
-        (_, None) => format!(" ({delta:+} by tracking)"),
-        (_, Some(remark)) => format!(" ({delta:+}: {remark})"),
+        (delta, None) => format!(" ({delta:+} by tracking)"),
+        (delta, Some(remark)) => format!(" ({delta:+}: {remark})"),
     };
-    Some(format!("{from} has priority {effective}{tracked}, {to} has {}", rival.rank.priority))
+    let better = match rival.rank.priority {
+        0 => "ranks higher by tracking".to_owned(),
+        priority => format!("has {priority}"),
+    };
+    Some(format!("{from} has {}{tracked}, {to} {better}", own.rank.describe_priority()))
 }

@@ -254,8 +254,11 @@ impl Writer<'_> {
     }
 
     fn with_priority(&self, node: NodeId) -> String {
-        let priority = self.board.rank(self.index, node).map_or(0, |rank| rank.priority);
-        format!("{} has priority {priority}", self.name(node))
+        let rank = self.board.rank(self.index, node).copied().unwrap_or_default();
+        match rank.priority {
+            0 => format!("{} ranks higher by tracking", self.name(node)),
+            priority => format!("{} has priority {priority}", self.name(node)),
+        }
     }
 }
 

@@ -81,7 +81,8 @@ impl Part {
         let Rank { priority: effective, delta, .. } = self.candidacy.rank;
         match (configured, delta) {
             _ if self.candidacy.has(Code::NeverHolds) => "excluded".to_owned(),
-            (0, _) => "no priority".to_owned(),
+            (0, 0) => "no priority".to_owned(),
+            (0, _) => format!("no priority ({delta:+} by tracking)"),
             (_, 0) => format!("priority {effective}"),
             (_, _) => format!("priority {effective} ({configured}{delta:+} by tracking)"),
         }

@@ -71,6 +71,19 @@ fn tracking_changes_the_priority_and_never_makes_a_spare() {
     assert_eq!(world.decisions(), grant(2, Cause::Created));
 }
 
+#[test]
+fn weights_break_the_tie_among_spares() {
+    let mut world = World::of(&[0, 0, 0]);
+    world.held_by(1);
+    for node in [1, 2] {
+        world.report(node).priority_delta.insert("web".to_owned(), -60);
+    }
+    assert_eq!(world.decisions(), handover(3, Cause::Preempted));
+    assert!(world.explain().contains("no priority (-60 by tracking)"));
+    world.report(3).priority_delta.insert("web".to_owned(), -60);
+    assert_eq!(world.decisions(), [], "the VIP outlives a fault of all directors");
+}
+
 /// A sync group of the instances `web` and `inside`, held by ds1.
 fn synced() -> World {
     let mut world = World::of(&[100, 90]);
