@@ -35,7 +35,7 @@ pub(crate) use check::{
 };
 pub use check::{
     MAX_DESTINATIONS, MAX_INSTANCES, MAX_RANGE, MAX_SERVICES, MAX_VIPS, check_backend,
-    check_directors, validate,
+    check_directors, idle_weights, validate,
 };
 pub use checks::check_type;
 pub use manual::{SettingRow, manual_tables, setting_rows};

@@ -11,7 +11,7 @@ mod empty_host;
 mod forwarding;
 mod identity;
 mod lifetimes;
-mod machine;
+pub(crate) mod machine;
 mod neighbours;
 mod paths;
 mod timing;
@@ -126,6 +126,8 @@ pub(crate) async fn examine(
     let config = config.unwrap_or_default();
     found.push(daemon(&report.status));
     found.extend(cluster::examine(&report.status));
+    let idle_weights = document::idle_weights(&Config::default(), &config);
+    found.extend(idle_weights.into_iter().map(|why| Finding::warning("tracking", why)));
     found.extend(neighbours::probe_peers(settings, identity, Some(&report.status)).await);
     found.extend(paths::examine(&report.status));
     found.extend(report.survey.as_ref().and_then(|survey| timing::examine(survey, settings)));

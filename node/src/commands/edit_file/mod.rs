@@ -15,6 +15,7 @@ use std::time::Instant;
 use anyhow::{Context, anyhow, bail, ensure};
 use leasehold_daemon::member::cluster_file::read_text;
 use leasehold_daemon::support::out;
+use leasehold_node_config::document::idle_weights;
 use leasehold_node_config::redact::{HIDDEN, Redactor};
 use leasehold_proto::control::{ApplyRequest, ApplyResponse, ReloadRequest};
 use leasehold_raft::identity::Directory;
@@ -264,6 +265,9 @@ impl Session<'_> {
         let settings = running.settings.limited_to(edited.settings);
         if edited.config == running.config && edited.settings == settings {
             return Ok(ApplyResponse { revision: *revision, ..ApplyResponse::default() });
+        }
+        for why in idle_weights(&running.config, &edited.config) {
+            out::note(&format!("warning: {why}"));
         }
         Change { if_revision: Some(*revision), ..self.change }.make(|request| {
             let is_try = request.preflight;

@@ -34,6 +34,7 @@ pub use backend::check_backend;
 pub(crate) use backend::located_nftables_errors;
 pub use service::{MAX_DESTINATIONS, MAX_RANGE, MAX_SERVICES};
 pub(crate) use service::{is_within_service_limits, service_matches};
+pub use weights::idle_weights;
 pub(crate) use weights::rebalanced;
 
 /// Each lease takes one slot in the fence's map and one entry in every renewal.

@@ -13,14 +13,17 @@ const OTHERS: &str = "";
 
 const USE_A_FAULT: &str = "remove the weight, so that a failure moves the instance";
 
+/// Stands for no priority. It is below every priority, whatever the weights add.
+const SPARE: i32 = i32::MIN / 2;
+
 impl Check {
     pub(super) fn weights(&mut self, config: &Config) {
         for unit in config.units() {
             let directors = directors(&unit);
             let section = if unit.sync_group.is_some() { "sync_group" } else { "instance" };
-            self.at_path(&[section, unit.name], |check| {
-                check.idle_weights(config, &unit, &directors)
-            });
+            if let Some((why, remedy)) = why_weights_are_idle(config, &unit) {
+                self.at_path(&[section, unit.name], |check| check.warn(why, &remedy));
+            }
             for (name, instance) in unit.members.iter().filter(|(_, instance)| instance.follow_role)
             {
                 let kinds = [Tracked::Script, Tracked::Endpoint];
@@ -49,31 +52,53 @@ impl Check {
             }
         }
     }
+}
 
-    /// Warns if weights change priorities, but can never take the unit from its first director.
-    fn idle_weights(&mut self, config: &Config, unit: &Unit<'_>, directors: &BTreeSet<&str>) {
-        let ranges =
-            directors.iter().map(|director| Some((priorities(config, unit, director)?, *director)));
-        let Some(mut ranges) = ranges.collect::<Option<Vec<_>>>() else { return };
-        ranges.retain(|(range, _)| *range.end() > 0);
-        ranges.sort_by_key(|(range, _)| (*range.start(), *range.end()));
-        if ranges.iter().all(|(range, _)| range.start() == range.end()) {
-            return;
-        }
-        let what = format!("the weights can never move {}", unit.name);
-        if unit.members.iter().any(|(_, instance)| !instance.preempt) {
-            self.warn(format!("{what}, because preemption is off"), USE_A_FAULT);
-        } else if let Some((range, first)) = ranges.pop().filter(|(_, first)| *first != OTHERS)
-            && let Some(rival) = ranges.iter().map(|(range, _)| range.end()).max()
-            && range.start() >= rival
-        {
-            let why = format!(
-                "{first} keeps a priority of {}, and no other director exceeds {rival}",
-                range.start()
-            );
-            self.warn(format!("{what}: {why}"), &format!("use a larger weight, or {USE_A_FAULT}"));
-        }
+/// A line for each unit whose weights can never move it, unless that was the same `before`.
+#[must_use]
+pub fn idle_weights(before: &Config, after: &Config) -> Vec<String> {
+    let all = |config: &Config| {
+        let units = config.units();
+        let found = units.iter().filter_map(|unit| why_weights_are_idle(config, unit));
+        BTreeSet::from_iter(found.map(|(why, remedy)| format!("{why}; {remedy}")))
+    };
+    all(after).difference(&all(before)).cloned().collect()
+}
+
+/// The reason and the remedy, if the unit has weights that can never take it from its first director.
+fn why_weights_are_idle(config: &Config, unit: &Unit<'_>) -> Option<(String, String)> {
+    let ranges =
+        directors(unit).into_iter().map(|name| Some((priorities(config, unit, name)?, name)));
+    let mut ranges = ranges.collect::<Option<Vec<_>>>()?;
+    ranges.sort_by_key(|(range, _)| (*range.start(), *range.end()));
+    let (best, first) = ranges.pop()?;
+    let has_priority = |range: &RangeInclusive<i32>| *range.start() > 0;
+    let all = ranges.iter().map(|(range, _)| range).chain([&best]);
+    let mut competing = all.filter(|range| has_priority(range) == has_priority(&best));
+    competing.find(|range| range.start() != range.end())?;
+
+    let what = format!("the weights can never move {}", unit.name);
+    if unit.members.iter().any(|(_, instance)| !instance.preempt) {
+        return Some((format!("{what}, because preemption is off"), USE_A_FAULT.to_owned()));
     }
+    let rival = ranges.iter().map(|(range, _)| *range.end()).max()?;
+    if first == OTHERS || *best.start() < rival || !has_priority(&best) {
+        return None;
+    }
+    Some(if rival > 0 {
+        let kept = best.start();
+        (
+            format!(
+                "{what}: {first} keeps a priority of {kept}, and no other director exceeds {rival}"
+            ),
+            format!("use a larger weight, or {USE_A_FAULT}"),
+        )
+    } else {
+        (
+            format!("{what}: only {first} has a priority, so it always ranks first"),
+            format!("give the other directors a priority, or {USE_A_FAULT}"),
+        )
+    })
 }
 
 /// The directors that may hold the unit.
@@ -139,13 +164,17 @@ fn priorities(config: &Config, unit: &Unit<'_>, director: &str) -> Option<RangeI
             return None;
         }
         let base = instance.priority_of(director);
-        let (mut low, mut high) = (i32::from(base), i32::from(base));
-        if !matches!(base, 0 | OWNER) {
-            for (weight, reverse) in weights(config, unit, instance, director, &Tracked::ALL) {
-                let change = if reverse { -i32::from(weight) } else { weight.into() };
-                (low, high) = ((low + change.min(0)).max(1), (high + change.max(0)).min(254));
-            }
-        }
+        let all = weights(config, unit, instance, director, &Tracked::ALL);
+        let changes = all.iter().map(|(weight, reverse)| match reverse {
+            true => -i32::from(*weight),
+            false => i32::from(*weight),
+        });
+        let bounds = [i32::min, i32::max].map(|bound| changes.clone().map(|it| bound(it, 0)).sum());
+        let [low, high] = bounds.map(|change: i32| match base {
+            0 => SPARE + change,
+            OWNER => OWNER.into(),
+            _ => (i32::from(base) + change).clamp(1, 254),
+        });
         (lowest, highest) = (lowest.min(low), highest.min(high));
     }
     Some(lowest..=highest)

@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use leasehold_model::Revision;
+use leasehold_node_config::document::idle_weights;
 use leasehold_node_core::changes::cluster_file::{Comparison, Contents, Settings};
 use leasehold_node_core::changes::plan;
 use leasehold_proto::control::{ApplyResponse, ReloadRequest};
@@ -155,7 +156,10 @@ impl ConfigService {
                     dry_run: request.dry_run,
                     ..ClusterChange::default()
                 };
-                return self.apply_change(&change).await;
+                let mut answer = self.apply_change(&change).await?;
+                let idle = change.config.iter().flat_map(|new| idle_weights(&state.config, new));
+                answer.warnings.extend(idle.map(|why| format!("warning: {why}")));
+                return Ok(answer);
             }
         };
         unchanged(summary, self.ignored_parts(&file))
