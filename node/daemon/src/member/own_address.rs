@@ -87,7 +87,10 @@ pub fn notice<'a>(
     );
     Some(Problem::new(
         format!("this machine no longer has {gone}, the address of member {name}"),
-        format!("restore the address, or run `leasehold member address {name} {new}` here"),
+        format!(
+            "restore the address, or run `leasehold member address {name} {new}` here; if most \
+             members have new addresses, stop them all and use `leasehold recover --address` instead"
+        ),
     ))
 }
 
@@ -123,7 +126,8 @@ mod tests {
         assert_eq!(
             notice("ds3", ELSEWHERE, ["127.0.0.1:7400"], &BTreeSet::new()).unwrap().to_string(),
             "this machine no longer has 192.0.2.77, the address of member ds3; restore the \
-             address, or run `leasehold member address ds3 HOST:7400` here"
+             address, or run `leasehold member address ds3 HOST:7400` here; if most members have new \
+             addresses, stop them all and use `leasehold recover --address` instead"
         );
         let refused = check_here(ELSEWHERE).unwrap_err().to_string();
         assert!(refused.starts_with("this machine does not have 192.0.2.77"), "{refused}");

@@ -12,6 +12,12 @@ impl Member {
         let address = address.to_owned();
         Self { name, address, role, drained: false, votes: true, incarnation: 0, format: FIRST }
     }
+
+    /// Roughly when its daemon last started, by its own wall clock. 0 if it never has.
+    #[must_use]
+    pub fn started_unix_ms(&self) -> u64 {
+        self.incarnation / 1000
+    }
 }
 
 impl Withdrawal {

@@ -207,7 +207,13 @@ impl Check {
         let address = vip.address;
         let loopback = address.is_loopback().then_some("is a loopback address");
         if let Some(why) = unusable(address).map(|(_, why)| why).or(loopback) {
-            self.error_at("address", format!("{address} {why}"), "a VIP must be a unicast address");
+            let hint = match vip.dev.as_ref().filter(|_| address.is_unspecified()) {
+                Some(dev) => &format!(
+                    "to fail over when {dev} goes down, list it in track_interface instead"
+                ),
+                None => "a VIP must be a unicast address",
+            };
+            self.error_at("address", format!("{address} {why}"), hint);
         } else if is_broadcast(vip) {
             self.warn(
                 format!("{address} is the broadcast address of its /{} network", vip.prefix),

@@ -56,7 +56,7 @@ pub fn flapping(state: &State, ttl: Duration, unix_ms: u64) -> Vec<(&str, Condit
             histories.entry(name).or_default().push((event, moved));
         }
     }
-    let mut stalls = stalls(recent(), ttl_ms);
+    let mut stalls = stalls(state, recent(), ttl_ms);
     let retimed = state.retimed.map_or(0, |change| change.index);
     stalls.retain(|epoch, _| epoch.0 > retimed);
     let condition = |(name, history): (_, Vec<_>)| {
@@ -73,7 +73,13 @@ pub fn flapping(state: &State, ttl: Duration, unix_ms: u64) -> Vec<(&str, Condit
 }
 
 /// For each expired lease whose holder was soon back: the move's epoch, and the holder's absence.
-fn stalls<'a>(events: impl Iterator<Item = &'a Event>, ttl_ms: u64) -> BTreeMap<Epoch, u64> {
+/// A daemon that has started since then may have crashed, which no ttl prevents.
+fn stalls<'a>(
+    state: &State,
+    events: impl Iterator<Item = &'a Event>,
+    ttl_ms: u64,
+) -> BTreeMap<Epoch, u64> {
+    let started = |name| state.node_named(name).map_or(0, |(_, member)| member.started_unix_ms());
     let mut absent = BTreeMap::<_, Vec<_>>::new();
     let mut stalls = BTreeMap::new();
     for event in events {
@@ -81,7 +87,9 @@ fn stalls<'a>(events: impl Iterator<Item = &'a Event>, ttl_ms: u64) -> BTreeMap<
             // A silent holder may still have answered, and a cloud's delay is no part of a stall.
             let silent_ms = event.account.silent_ms.unwrap_or(ttl_ms).clamp(ttl_ms, ttl_ms * 2);
             let since = event.at_unix_ms.saturating_sub(silent_ms);
-            absent.entry(from).or_default().push((*epoch, since));
+            if started(from) <= since {
+                absent.entry(from).or_default().push((*epoch, since));
+            }
         }
         if let EventKind::MemberBack { node } | EventKind::Moved(Move { to: Some(node), .. }) =
             &event.what
@@ -197,6 +205,17 @@ mod tests {
         let timing = Timing::with_ttl(TTL * 3).unwrap();
         state.retimed = Some(TimingChange { timing, index: 99, longer: None, auto: false });
         assert_eq!(flapping(&state, timing.ttl, 2 * day), []);
+    }
+
+    #[test]
+    fn a_holder_that_has_restarted_did_not_stall() {
+        let mut state = round_trips(3, Cause::Expired, 3_600_000, 2000);
+        let now = 4 * 3_600_000;
+        for (started_ms, is_advised) in [(1000, true), (3 * 3_600_000 + 1000, false)] {
+            let ds1 = json!({"name": "ds1", "address": "", "role": "director", "incarnation": started_ms * 1000_u64});
+            state.members = serde_json::from_value(json!({"1": ds1})).unwrap();
+            assert_eq!(advice(&state, now).contains("a ttl of"), is_advised);
+        }
     }
 
     #[test]

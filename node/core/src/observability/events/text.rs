@@ -162,7 +162,12 @@ fn describe_move(moved: &Move, event: &Event) -> String {
         (None, None) => format!("{names} stayed without a holder"),
     };
     if let Some(outage) = event.outage() {
-        text += &format!(" (down for {})", describe_outage(outage));
+        // A holder that was no longer heard may have answered until its lease ended.
+        let length = match (moved.cause, outage.precision) {
+            (Cause::Expired, Precision::About) => format!("at most {}", precise_span(outage.ms)),
+            _ => describe_outage(outage),
+        };
+        text += &format!(" (down for {length})");
     } else if let Some(silent_ms) = event.account.silent_ms {
         // A leader's estimate, from before format 10.
         let bound = if moved.cause == Cause::Expired { "up to " } else { "" };
