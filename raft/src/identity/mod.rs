@@ -36,7 +36,7 @@ pub use error::Error;
 pub use hosts::HostAddresses;
 pub use join::{Founded, PendingJoin, answer_join, complete_join, found, prepare_join};
 pub use names::{NodeRights, check_client};
-pub use renewal::Expiry;
+pub use renewal::{Expiry, validity_unix_ms};
 pub use rights::Rights;
 pub use saved::SavedFile;
 pub use secret::{Purpose, SharedSecret};

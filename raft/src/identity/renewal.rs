@@ -109,6 +109,17 @@ pub(super) fn der_expiry(certificate: &CertificateDer<'_>) -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(end.unwrap_or_default())
 }
 
+/// When the first certificate in a PEM file is valid. `None` if the file has none.
+#[must_use]
+pub fn validity_unix_ms(file: &std::path::Path) -> Option<std::ops::Range<u64>> {
+    let der = CertificateDer::from_pem_file(file).ok()?;
+    let (_, certificate) = X509Certificate::from_der(&der).ok()?;
+    let validity = certificate.validity();
+    let [start, end] = [validity.not_before, validity.not_after]
+        .map(|time| u64::try_from(time.timestamp()).unwrap_or(0).saturating_mul(1000));
+    Some(start..end)
+}
+
 #[cfg(test)]
 mod tests {
     use leasehold_raft_core::model::NodeId;

@@ -2,6 +2,7 @@
 //! runs notifications.
 
 pub mod catch_up;
+pub mod check_certificates;
 pub mod client_probes;
 pub mod departures;
 pub mod displacements;

@@ -242,6 +242,8 @@ codes! {
          succeeds, or after an hour";
     NotifyCannotStart, "notify_cannot_start", Warning, [],
         "repair the script or its user, and then `touch` the script";
+    CheckCertificateExpiring, "check_certificate_expiring", Warning, [],
+        "replace the file and its key on that director, which needs no reload";
     ChannelFailing, "channel_failing", Notice, [],
         "correct or remove it in `[global.alerts]`, and run `leasehold alert test`";
     AddressConflict, "address_conflict", Warning, [],

@@ -63,6 +63,8 @@ pub enum Fact {
     FailedScripts(BTreeMap<String, String>),
     /// The reason for each program.
     UnstartableScripts(BTreeMap<String, String>),
+    /// The checks' client certificates that expire soon.
+    ExpiringCertificates(Vec<Condition>),
     /// The reason for each channel of alerts or notifications.
     FailingChannels(BTreeMap<String, String>),
     Tracking {
@@ -196,6 +198,8 @@ impl ReportWriter {
             Fact::Hooks(failures) => self.replace_each(Code::HookFailed, &failures),
             Fact::KilledScripts(reasons) => self.replace_each(Code::NotifyKilled, &reasons),
             Fact::UnstartableScripts(all) => self.replace_subjects(Code::NotifyCannotStart, &all),
+            Fact::ExpiringCertificates(all) => self
+                .replace(&[Code::CheckCertificateExpiring], all.into_iter().map(|it| (None, it))),
             Fact::FailedScripts(all) => self.replace_subjects(Code::NotifyFailed, &all),
             Fact::FailingChannels(all) => self.replace_subjects(Code::ChannelFailing, &all),
             Fact::ServicesLate(instances) => self.handle_late(instances, now),

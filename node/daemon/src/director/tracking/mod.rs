@@ -4,6 +4,7 @@
 //! lease: each renewal takes the latest report, so if this thread hangs, the report just stays
 //! unchanged.
 
+mod certificates;
 mod endpoints;
 mod events;
 mod files;
@@ -79,6 +80,7 @@ pub(crate) struct Inputs {
 /// Runs until the daemon stops.
 pub(crate) async fn run(inputs: Inputs) {
     let Inputs { node, name, sources, mut state, report, orders, numbers, tracked, .. } = inputs;
+    tokio::spawn(certificates::watch(name.clone(), state.clone(), report.clone()));
     let mut given_up: BTreeMap<GroupId, Epoch> = BTreeMap::new();
     let (sender, mut receiver) = mpsc::channel(OBSERVED);
     let mut reported = report.subscribe();
