@@ -112,6 +112,16 @@ impl Addresses {
         Ok(addresses.filter(IpAddr::is_ipv6).collect())
     }
 
+    /// The addresses that have a lifetime, as those from DHCP or a router's adverts do.
+    ///
+    /// # Errors
+    /// If the kernel cannot be asked.
+    pub async fn dynamic(&self) -> Result<BTreeSet<IpAddr>, DataplaneError> {
+        let mut all = self.messages().await?;
+        all.retain(|message| !message.header.flags.contains(AddressHeaderFlags::Permanent));
+        Ok(all.iter().filter_map(|message| Some(bound(message, String::new())?.address)).collect())
+    }
+
     async fn messages(&self) -> Result<Vec<AddressMessage>, DataplaneError> {
         let request = RouteNetlinkMessage::GetAddress(AddressMessage::default());
         let pick = |message| {

@@ -203,6 +203,16 @@ pub fn reset(connections: &[Connection]) -> io::Result<()> {
     Ok(())
 }
 
+/// Ends all that could still send from `addresses`: this host's sockets, and the connections that it
+/// tracks for others.
+///
+/// # Errors
+/// If the kernel refuses, as for [`reset`].
+pub fn end_all(addresses: &BTreeSet<IpAddr>) -> io::Result<()> {
+    reset(&list(addresses)?)?;
+    crate::conntrack::delete_all(addresses)
+}
+
 impl Selector {
     /// A netlink message with an `inet_diag_req_v2`.
     fn request(&self, kind: u16, flags: u16, states: u32) -> Vec<u8> {

@@ -2,8 +2,9 @@
 //! deletes [stale flows](Flow::is_stale). A thread of its own does that, because a large table takes
 //! seconds to read, and a takeover must not wait for it.
 
+use std::collections::BTreeSet;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
@@ -146,18 +147,48 @@ fn search(
         }
         if flow.is_stale(&table.borrow(), before) {
             ended.extend(flow.waiting_client());
-            // The whole entry includes its zone and its id, which a newer flow does not match.
-            let delete = NetfilterMessage::new(header, ConntrackMessage::Delete(entry));
-            match request(&writer, delete, NLM_F_ACK, |reply| {
-                reply.and(Ok(ControlFlow::Continue(())))
-            }) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                result => result?,
-            }
+            delete(&writer, header, entry)?;
         }
         Ok(ControlFlow::Continue(()))
     })?;
     Ok(loads)
+}
+
+/// Deletes the entries that have one of `addresses`, before or after their translation.
+pub(crate) fn delete_all(addresses: &BTreeSet<IpAddr>) -> io::Result<()> {
+    use ConntrackAttribute::{CtaTupleOrig, CtaTupleReply};
+    use IPTuple::{DestinationAddress, SourceAddress};
+    let count = std::fs::read_to_string("/proc/sys/net/netfilter/nf_conntrack_count");
+    if !count.is_ok_and(|count| count.trim() != "0") {
+        return Ok(());
+    }
+    let has_address = |attribute: &ConntrackAttribute| {
+        let (CtaTupleOrig(tuple) | CtaTupleReply(tuple)) = attribute else { return false };
+        let [Tuple::Ip(ends), ..] = &tuple[..] else { return false };
+        ends.iter().any(|end| {
+            matches!(end, SourceAddress(own) | DestinationAddress(own) if addresses.contains(own))
+        })
+    };
+    let writer = Socket::new(NETLINK_NETFILTER)?;
+    dump_entries(Vec::new(), |header, entry| {
+        if entry.iter().any(has_address) {
+            delete(&writer, header, entry)?;
+        }
+        Ok(ControlFlow::Continue(()))
+    })
+}
+
+/// The whole entry includes its zone and its id, which a newer flow does not match.
+fn delete(
+    writer: &Socket,
+    header: NetfilterHeader,
+    entry: Vec<ConntrackAttribute>,
+) -> io::Result<()> {
+    let delete = NetfilterMessage::new(header, ConntrackMessage::Delete(entry));
+    match request(writer, delete, NLM_F_ACK, |reply| reply.and(Ok(ControlFlow::Continue(())))) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
 }
 
 /// Passes the flows to `each`, until that breaks off. Newer kernels spare us those that are not
@@ -170,14 +201,22 @@ fn dump(
     filter: Vec<ConntrackAttribute>,
     mut each: impl FnMut(Flow, NetfilterHeader, Vec<ConntrackAttribute>) -> io::Result<ControlFlow<()>>,
 ) -> io::Result<()> {
+    dump_entries(filter, |header, entry| match flow(&entry) {
+        Some(flow) => each(flow, header, entry),
+        None => Ok(ControlFlow::Continue(())),
+    })
+}
+
+fn dump_entries(
+    filter: Vec<ConntrackAttribute>,
+    mut each: impl FnMut(NetfilterHeader, Vec<ConntrackAttribute>) -> io::Result<ControlFlow<()>>,
+) -> io::Result<()> {
     let all_families = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, 0);
     let dump = NetfilterMessage::new(all_families, ConntrackMessage::Get(filter));
     request(&Socket::new(NETLINK_NETFILTER)?, dump, NLM_F_DUMP, |message| {
         let message = message?;
-        if let NetfilterMessageInner::Conntrack(ConntrackMessage::New(entry)) = message.inner
-            && let Some(flow) = flow(&entry)
-        {
-            return each(flow, message.header, entry);
+        if let NetfilterMessageInner::Conntrack(ConntrackMessage::New(entry)) = message.inner {
+            return each(message.header, entry);
         }
         Ok(ControlFlow::Continue(()))
     })

@@ -62,12 +62,6 @@ pub fn fails_after_stopping(text: &str) -> bool {
     stops.peek().is_some() && stops.all(|at| all.get(at + 1).is_some_and(fails))
 }
 
-/// Whether `text` mounts or unmounts a file system. Without arguments, `mount` only lists them.
-#[must_use]
-pub fn mounts(text: &str) -> bool {
-    commands(text).any(|words| words.len() > 1 && matches!(file_name(words[0]), "mount" | "umount"))
-}
-
 /// Writes `keepalived` for each variable whose assignment names it.
 fn expand_keepalived(text: &str) -> String {
     let assignments = text.split(['\n', ';']).filter_map(|line| line.split_once('='));
@@ -131,6 +125,5 @@ mod tests {
     fn programs_are_found_behind_keywords_and_wrappers() {
         let text = "if ! pidof nginx; then nohup /opt/nginx & fi\nMASTER) /bin/bash -e /etc/up;;";
         assert_eq!(Vec::from_iter(programs(text)), ["pidof", "/opt/nginx", "fi", "/etc/up"]);
-        assert!(mounts("/bin/mount /dev/drbd0 /data") && !mounts("mount | grep /data"));
     }
 }

@@ -106,6 +106,11 @@ pub(crate) enum MigrateCommand {
     Status(Output),
     /// Let the directors run the checks' scripts that `migrate status` lists.
     AllowScripts,
+    /// Let scripts on this director run without the sandbox of its unit, as under keepalived.
+    ///
+    /// This adds a drop-in to the unit. In a rehearsal, it also restarts the daemon. The scripts and
+    /// the daemon then have all of root's rights.
+    LiftSandbox,
     /// Stop and mask keepalived, take its VIPs over where they are, and check that their ports answer.
     Switch {
         /// Do not call systemctl, but say when to stop keepalived on which director.

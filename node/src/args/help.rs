@@ -30,7 +30,10 @@ const GROUPS: [(&str, &[&str]); 8] = [
             "ok-to-stop",
         ],
     ),
-    ("Maintain", &["drain", "undrain", "move", "unpin", "pause", "resume", "silence", "wait"]),
+    (
+        "Maintain",
+        &["drain", "undrain", "move", "unpin", "pause", "resume", "silence", "wait", "upgrade"],
+    ),
     (
         "Configure",
         &[
@@ -52,6 +55,7 @@ const GROUPS: [(&str, &[&str]); 8] = [
             "join",
             "realserver",
             "static-pod",
+            "uninstall",
         ],
     ),
     ("Manage members", &["member", "quorum", "certificate", "ca", "leave"]),

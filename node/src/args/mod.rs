@@ -30,7 +30,7 @@ use crate::commands::bfd::Bfd;
 use crate::commands::recover::Recover;
 use crate::commands::revisions::{Diff, History, Rollback};
 
-pub(super) const DATA_DIR: &str = "/var/lib/leasehold";
+pub(crate) const DATA_DIR: &str = "/var/lib/leasehold";
 
 const GLOBAL: &str = "Global options";
 
@@ -70,13 +70,23 @@ pub(crate) struct Output {
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
-    /// Make a cluster of bare hosts over ssh, and serve a VIP.
+    /// Make a cluster of bare hosts over ssh, or add hosts to it.
     ///
     /// Run this on one of the hosts, or on any other. It logs in with your own ssh, as root or by sudo.
     /// It checks all hosts, shows its plan, and asks. It upgrades and replaces nothing. If it is
-    /// interrupted, run it again.
+    /// interrupted, run it again. To add members, name them together with the cluster's other hosts.
     Setup(Setup),
-    /// Do the work of `setup` on this host. `setup` starts this command.
+    /// Upgrade a cluster's hosts over ssh, one at a time.
+    ///
+    /// It saves a backup, and restarts a member only if the quorum and every VIP survive that. It stops
+    /// at the first problem, and can be run again. After the last host there is no way back.
+    Upgrade(Upgrade),
+    /// Remove a whole cluster from its hosts over ssh. Its VIPs go down.
+    ///
+    /// It saves a backup, stops every member, and only then removes the fences, the files and the
+    /// program. What another cluster uses stays. If it is interrupted, run it again.
+    Uninstall(Uninstall),
+    /// Do the work of `setup`, `upgrade` or `uninstall` on this host. They start this command.
     #[command(hide = true)]
     SetupAgent,
     /// Create a new cluster with this machine as its first node.

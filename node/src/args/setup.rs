@@ -1,4 +1,4 @@
-//! The arguments of `setup`.
+//! The arguments of `setup`, `upgrade` and `uninstall`.
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use leasehold_daemon::member::cluster_file::parse_timing;
-use leasehold_model::Network;
+use leasehold_model::{Network, TrackEndpoint};
 use leasehold_node_core::setup::WantedVip;
 use leasehold_raft::identity::check_name;
 
@@ -24,11 +24,15 @@ pub(crate) struct Setup {
     /// The virtual IP. Repeat the option for more addresses on the same interface.
     #[arg(long, value_name = "ADDRESS[/PREFIX]", value_parser = vip)]
     pub(crate) vip: Vec<WantedVip>,
+    /// Keep the VIP with a director on which this URL of a local service answers, such as
+    /// http://127.0.0.1:8404/ready. https://, tcp:// and dns://127.0.0.1/NAME work too.
+    #[arg(long, value_name = "URL", value_parser = url)]
+    pub(crate) track: Option<String>,
     /// A host that only votes, as the third vote of two directors.
     #[arg(long, value_name = "HOST", value_parser = host)]
     pub(crate) witness: Vec<NamedHost>,
     /// Import the directors' keepalived.conf, and start a rehearsal. keepalived goes on serving.
-    #[arg(long, conflicts_with_all = ["vip", "interface", "vrid"])]
+    #[arg(long, conflicts_with_all = ["vip", "track", "interface", "vrid"])]
     pub(crate) from_keepalived: bool,
     /// Install this deb, RPM or archive where Leasehold is missing. Repeat the option for other
     /// systems. The default is to copy this binary, with its units.
@@ -61,6 +65,55 @@ pub(crate) struct Setup {
     /// The virtual router's ID. The default is the VIP's last byte, unless that is advertised.
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..), help_heading = FOUND)]
     pub(crate) vrid: Option<u8>,
+}
+
+/// The hosts of a cluster that exists.
+#[derive(Debug, Args)]
+pub(crate) struct ClusterHosts {
+    /// The hosts, as you would give them to ssh, or a cluster file. The default is the members in
+    /// this host's cluster file.
+    #[arg(value_name = "HOST", value_parser = host)]
+    pub(crate) hosts: Vec<NamedHost>,
+    /// One more host, so that you can repeat the words that you gave to setup.
+    #[arg(long, value_name = "HOST", value_parser = host)]
+    pub(crate) witness: Vec<NamedHost>,
+    /// Where the backup is saved.
+    #[arg(long, default_value = ".", value_name = "DIR")]
+    pub(crate) backup_dir: PathBuf,
+    /// Check the hosts and show the plan, but change nothing.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Upgrade {
+    #[command(flatten)]
+    pub(crate) cluster: ClusterHosts,
+    /// The new deb, RPM or archive. Repeat the option for other systems. A host with a copied binary
+    /// gets the binary and the units from it. The default for such a host is this binary.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) package: Vec<PathBuf>,
+    /// Restart a member although a VIP goes down meanwhile, as when only that director can hold it.
+    #[arg(long)]
+    pub(crate) accept_outage: bool,
+    /// Do not ask.
+    #[arg(short, long)]
+    pub(crate) yes: bool,
+    /// How long to wait for the cluster, before and after each host.
+    #[arg(long, default_value = "60s", value_name = "DURATION", value_parser = super::duration)]
+    pub(crate) timeout: Duration,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Uninstall {
+    #[command(flatten)]
+    pub(crate) cluster: ClusterHosts,
+    /// A member whose host is switched off, and stays off until it is wiped. Repeat the option for more.
+    #[arg(long, value_name = "NAME")]
+    pub(crate) off: Vec<String>,
+    /// The cluster's first VIP or its name, which you would otherwise be asked to type.
+    #[arg(long, value_name = "VIP")]
+    pub(crate) confirm: Option<String>,
 }
 
 #[derive(Clone, Debug)]
@@ -97,6 +150,11 @@ fn vip(text: &str) -> Result<WantedVip, &'static str> {
 fn network(text: &str) -> Result<Network, &'static str> {
     let network = vip(text).ok().and_then(|vip| Some(Network::of(vip.address, vip.prefix?)));
     network.ok_or("expected a network such as 192.168.1.0/24")
+}
+
+fn url(text: &str) -> Result<String, &'static str> {
+    let endpoint = TrackEndpoint::new(text);
+    endpoint.check(&endpoint.url).map(|_| text.to_owned())
 }
 
 fn timing(text: &str) -> anyhow::Result<String> {

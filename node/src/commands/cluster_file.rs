@@ -228,7 +228,7 @@ pub(super) fn back_up(path: &Path) -> anyhow::Result<PathBuf> {
 
 /// Replaces a file atomically, or the file that a link leads to. It keeps its owner, its mode and its ACL,
 /// except that other users lose their access if the text `may_have_secrets`.
-pub(super) fn replace(path: &Path, text: &str, may_have_secrets: bool) -> anyhow::Result<()> {
+pub(crate) fn replace(path: &Path, text: &str, may_have_secrets: bool) -> anyhow::Result<()> {
     let path = path.canonicalize()?;
     let old = fs::metadata(&path)?;
     let new = temporary_file(path.parent().context("it has no directory")?, text)?;
@@ -257,7 +257,7 @@ fn copy_acl(from: &Path, to: &fs::File) -> rustix::io::Result<()> {
 }
 
 /// A file that only its owner can read, with `text` on the disk.
-pub(super) fn temporary_file(directory: &Path, text: &str) -> std::io::Result<NamedTempFile> {
+pub(crate) fn temporary_file(directory: &Path, text: &str) -> std::io::Result<NamedTempFile> {
     let mut file = NamedTempFile::new_in(directory)?;
     file.write_all(text.as_bytes())?;
     file.as_file().sync_all()?;

@@ -24,7 +24,10 @@ use super::config;
 use crate::args::{Migrate, MigrateCommand, Output};
 use crate::support::client::{Target, if_too_old};
 use crate::support::include::Disk;
+use crate::support::programs::run;
 use crate::support::progress::with_elapsed_time;
+use crate::support::sandbox::{self, DROP_IN};
+use crate::support::units;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -33,6 +36,7 @@ pub(crate) fn migrate(target: &Target, args: &Migrate) -> anyhow::Result<()> {
         None => rehearse(target, &args.files),
         Some(MigrateCommand::Status(output)) => status(target, output),
         Some(MigrateCommand::AllowScripts) => allow_scripts(target),
+        Some(MigrateCommand::LiftSandbox) => lift_sandbox(target),
         Some(MigrateCommand::Switch { by_hand, ignore_failing_checks, accept }) => {
             let switch = MigrateRequest {
                 by_hand,
@@ -119,8 +123,37 @@ fn allow_scripts(target: &Target) -> anyhow::Result<()> {
     show_rehearsal(target)
 }
 
+fn lift_sandbox(target: &Target) -> anyhow::Result<()> {
+    ensure!(
+        !target.is_remote() && units::has_systemd(),
+        "only the unit has a sandbox; run this on a director that systemd starts"
+    );
+    super::need_root("lift-sandbox needs root: it changes a systemd unit")?;
+    sandbox::lift()?;
+    // Outside a rehearsal, a restart may cost a VIP or the quorum.
+    if !is_rehearsing(target) {
+        return out::data(&format!(
+            "wrote {DROP_IN}; if the daemon runs, run `leasehold ok-to-stop --wait && systemctl \
+             restart leasehold`"
+        ));
+    }
+    run("systemctl", &["restart", "leasehold"])?;
+    out::note(&format!("wrote {DROP_IN}, and restarted the daemon"));
+    super::wait::wait(target, SWITCH_WITHIN, Output { json: false })
+}
+
+pub(super) fn is_rehearsing(target: &Target) -> bool {
+    call(target, request(Action::Progress)).is_ok_and(|report| report.phase == Phase::Rehearsal)
+}
+
+/// While scripts wait for permission, this shows only what that decision needs.
 fn show_rehearsal(target: &Target) -> anyhow::Result<()> {
-    out::data(&render(&call(target, request(Action::Judge))?))
+    let mut report = call(target, request(Action::Judge))?;
+    if !report.scripts.is_empty() {
+        let Report { failovers, stop_effects, notify_scripts, differences, .. } = &mut report;
+        [failovers, stop_effects, notify_scripts, differences].into_iter().for_each(Vec::clear);
+    }
+    out::data(&render(&report))
 }
 
 fn status(target: &Target, output: Output) -> anyhow::Result<()> {
@@ -175,13 +208,17 @@ fn finish(target: &Target, report: &Report) -> anyhow::Result<()> {
         let why = report.failure.as_deref().unwrap_or("the rehearsal was cancelled");
         bail!("the switch was given up: {why}; check that keepalived runs on all of its hosts");
     }
-    report.warnings.iter().for_each(|warning| out::note(warning));
     if let Some(why) = &report.failure {
+        report.warnings.iter().for_each(|warning| out::note(warning));
         bail!("Leasehold has taken over, but {why}; repair the service; {WAY_BACK}");
     }
     out::data(&report.summary())?;
-    super::wait::wait(target, SWITCH_WITHIN, Output { json: false })
-        .map_err(|why| anyhow!("{why:#}; {WAY_BACK}"))
+    let ready = super::wait::wait(target, SWITCH_WITHIN, Output { json: false });
+    // The last line is the one that is read.
+    if !report.warnings.is_empty() {
+        out::note(&format!("warning: {}", report.warnings.join("; ")));
+    }
+    ready.map_err(|why| anyhow!("{why:#}; {WAY_BACK}"))
 }
 
 fn cancel(target: &Target) -> anyhow::Result<()> {

@@ -51,6 +51,8 @@ pub(crate) fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
     let target = client::Target::from(&arguments);
     let done = match arguments.command {
         Command::Setup(args) => setup::setup(&args),
+        Command::Upgrade(args) => setup::upgrade::upgrade(&args),
+        Command::Uninstall(args) => setup::uninstall::uninstall(&args),
         Command::SetupAgent => setup::agent::serve(&target),
         Command::Init(args) => init::init(&arguments.data_dir, &args),
         Command::Join(args) => init::join(&target, &args),

@@ -16,6 +16,12 @@ use crate::support::units::has_systemd;
 /// The state directory is under `/run`, because it records kernel state that a reboot resets.
 const STATE: &str = "/run/leasehold/realserver";
 
+/// Whether `realserver up` has set this host up, until its reboot or for good.
+pub(super) fn is_set_up() -> bool {
+    let has_state = std::fs::read_dir(STATE).is_ok_and(|mut all| all.next().is_some());
+    has_state || super::realserver_unit::exists_any()
+}
+
 pub(crate) fn realserver(command: &RealServer) -> anyhow::Result<()> {
     match command {
         RealServer::Up { options, mode, gateway, persist } => {

@@ -8,7 +8,13 @@ use anyhow::Context;
 use leasehold_dataplane::real::{Mode, VipSetup};
 
 const UNITS: &str = "/etc/systemd/system";
+const PREFIX: &str = "leasehold-realserver-";
 const WANTED_BY: &str = "multi-user.target";
+
+pub(super) fn exists_any() -> bool {
+    let all = glob::glob(&format!("{UNITS}/{PREFIX}*.service"));
+    all.is_ok_and(|mut all| all.next().is_some())
+}
 
 pub(super) struct Unit {
     vip: IpAddr,
@@ -19,7 +25,7 @@ pub(super) struct Unit {
 
 impl Unit {
     pub(super) fn of(vip: IpAddr) -> Self {
-        let name = format!("leasehold-realserver-{vip}.service");
+        let name = format!("{PREFIX}{vip}.service");
         let link = Path::new(UNITS).join(format!("{WANTED_BY}.wants")).join(&name);
         Self { vip, file: Path::new(UNITS).join(name), link }
     }
@@ -32,13 +38,18 @@ impl Unit {
             Mode::Tun => "After=network-pre.target nftables.service\nBefore=network.target",
             Mode::Nat => "Wants=network-online.target\nAfter=network-online.target",
         };
+        // The network may come later than its target. Older systemd restarts no unit of type oneshot.
+        let kind = match setup.mode {
+            Mode::Dr | Mode::Tun => "Type=oneshot",
+            Mode::Nat => "Restart=on-failure\nRestartSec=3",
+        };
         let vip = self.vip;
         let mut command = format!("{} {}", quote(program), arguments(vip, setup));
         command.extend(state_dir.map(|path| format!(" --state-dir {}", quote(path))));
         format!(
             "# `leasehold realserver down --vip {vip}` removes this unit.\n\
              [Unit]\nDescription=Real server for the VIP {vip}\n{order}\n\n\
-             [Service]\nType=oneshot\nRemainAfterExit=yes\nExecStart={command}\n\n\
+             [Service]\n{kind}\nRemainAfterExit=yes\nExecStart={command}\n\n\
              [Install]\nWantedBy={WANTED_BY}\n"
         )
     }

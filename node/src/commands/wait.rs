@@ -2,11 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
 use leasehold_daemon::support::out;
-use leasehold_model::{Code, Severity};
-use leasehold_node_core::observability::cluster_health::ListedCondition;
-use leasehold_node_core::observability::status::Member;
+use leasehold_node_core::observability::status::Readiness;
 
 use super::health;
 use super::show;
@@ -14,23 +12,6 @@ use crate::args::Output;
 use crate::support::client::Target;
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
-
-/// The conditions of a member that is missing, or could not take over yet.
-const NOT_READY: [Code; 13] = [
-    Code::ForkLost,
-    Code::NoQuorum,
-    Code::NotReached,
-    Code::LeaderSilent,
-    Code::ClusterFile,
-    Code::MemberUnreachable,
-    Code::MemberJoining,
-    Code::Stopping,
-    Code::Lagging,
-    Code::TrackingPending,
-    Code::BindUntested,
-    Code::RoutesUnchecked,
-    Code::CloudUntested,
-];
 
 pub(crate) fn wait(target: &Target, timeout: Duration, output: Output) -> anyhow::Result<()> {
     let until = Instant::now() + timeout;
@@ -47,23 +28,11 @@ pub(crate) fn wait(target: &Target, timeout: Duration, output: Output) -> anyhow
 }
 
 /// Returns the verdict's headline if the cluster is ready.
-pub(super) fn check_ready(target: &Target) -> anyhow::Result<String> {
+fn check_ready(target: &Target) -> anyhow::Result<String> {
     let status = show::fetch(target)?;
     let health = health::of_status(&status)?;
-    let cluster = &status.cluster;
-    let is_obstacle = |condition: &&ListedCondition| {
-        condition.severity == Severity::Down
-            || condition.is_contested_fork()
-            || NOT_READY.contains(&condition.code)
-    };
-    if let Some(condition) = health.conditions.iter().find(is_obstacle) {
-        bail!("{}", condition.line());
+    match status.obstacle(Readiness::Serving) {
+        Some(why) => bail!(why),
+        None => Ok(health.headline.clone()),
     }
-    for Member { name, state, .. } in &status.nodes {
-        ensure!(state == "up" || state == "drained", "member {name:?} is {state:?}");
-    }
-    ensure!(status.node.started, "this member has not caught up with the log yet");
-    ensure!(cluster.voters_settled, "the voters are still changing");
-    ensure!(cluster.moving != Some(true), "an instance or the vote is still moving");
-    Ok(health.headline.clone())
 }

@@ -75,6 +75,11 @@ impl Target {
         if dry_run { self.clone() } else { self.changing("history") }
     }
 
+    /// The local daemon of another data directory.
+    pub(crate) fn in_directory(&self, data_dir: PathBuf) -> Self {
+        Self { data_dir, ..self.clone() }
+    }
+
     /// Connects to the daemon, and runs `work` with the client.
     pub(crate) fn call<T>(
         &self,

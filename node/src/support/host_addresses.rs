@@ -19,6 +19,7 @@ pub(crate) async fn read_with_links() -> anyhow::Result<(Vec<HostAddress>, BTree
     let netlink = Addresses::open()?;
     let links = links::list(netlink.handle()).await?;
     let short_lived = netlink.short_lived().await?;
+    let dynamic = netlink.dynamic().await?;
     let all = netlink.read().await?.into_iter().map(|bound| HostAddress {
         suits_member: bound.own
             && !bound.secondary
@@ -26,6 +27,7 @@ pub(crate) async fn read_with_links() -> anyhow::Result<(Vec<HostAddress>, BTree
             && bound.interface != "lo"
             && links.get(&bound.interface).is_some_and(|link| link.up)
             && !short_lived.contains(&bound.address),
+        is_dynamic: dynamic.contains(&bound.address),
         interface: bound.interface,
         address: bound.address,
         prefix: bound.prefix,

@@ -1,4 +1,4 @@
-//! Asks the operator for a yes or a no.
+//! Asks the operator a question.
 
 use std::fs;
 use std::io::IsTerminal;
@@ -45,16 +45,18 @@ pub(crate) fn offer(question: &str) -> anyhow::Result<()> {
 }
 
 fn ask(question: &str, agreements: &[&str]) -> anyhow::Result<()> {
+    let reply = read_reply(question)?.map(|reply| reply.to_lowercase());
+    ensure!(reply.is_some_and(|reply| agreements.contains(&reply.as_str())), "nothing was changed");
+    Ok(())
+}
+
+/// `None` at the end of the input.
+pub(crate) fn read_reply(question: &str) -> anyhow::Result<Option<String>> {
     out::note(question);
     // Nobody would see a question in a log.
     if !is_stderr_shown() && std::io::stdout().is_terminal() {
         out::data(question)?;
     }
     let mut reply = String::new();
-    let has_reply = std::io::stdin().read_line(&mut reply)? > 0;
-    ensure!(
-        has_reply && agreements.contains(&reply.trim().to_lowercase().as_str()),
-        "nothing was changed"
-    );
-    Ok(())
+    Ok((std::io::stdin().read_line(&mut reply)? > 0).then(|| reply.trim().to_owned()))
 }

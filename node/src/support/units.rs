@@ -18,7 +18,7 @@ const UNIT_DIRS: [&str; 4] = [
 ];
 
 /// Has a data directory for each instance of `leasehold-witness@.service`.
-const WITNESS_DATA_DIRS: &str = "/var/lib/leasehold-witness";
+pub(crate) const WITNESS_DATA_DIRS: &str = "/var/lib/leasehold-witness";
 
 /// The command that starts the daemon for `data_dir` on this machine.
 pub(crate) fn how_to_start(data_dir: &Path) -> String {
@@ -32,7 +32,8 @@ pub(crate) fn advice_without_daemon(data_dir: &Path) -> String {
         let options = witnesses.iter().map(|path| format!("--data-dir {}", path.display()));
         return match witnesses.is_empty() {
             true => {
-                "this host is in no cluster; make one with `leasehold setup`, or check --data-dir"
+                "this host is in no cluster; run the command on a member, check --data-dir, or make \
+                 a cluster with `leasehold setup`"
                     .to_owned()
             }
             false => {

@@ -16,7 +16,7 @@ use crate::{Diagnostic, Place, document};
 
 pub use arbiter::{ArbiterSetting, S3Setting};
 pub use merge::{Conflict, Overlap, merge};
-pub use rewrite::rewrite;
+pub use rewrite::{rewrite, with_member};
 
 const DEFAULT_PORT: u16 = 7400;
 
@@ -96,6 +96,17 @@ impl ClusterSection {
                 )
             })
             .collect()
+    }
+
+    /// Lists `member`, without its port if that is the default.
+    pub fn add(&mut self, ListedMember { name, address, role }: &ListedMember) {
+        let list = match role {
+            Role::Director => &mut self.directors,
+            Role::Witness => &mut self.witnesses,
+        };
+        let host = address.strip_suffix(&format!(":{DEFAULT_PORT}"));
+        let host = host.map(|host| host.trim_matches(['[', ']']));
+        list.insert(name.clone(), host.unwrap_or(address).to_owned());
     }
 
     /// The directors by name, and then the witnesses.
@@ -247,6 +258,34 @@ mod tests {
         let text = "cluster.directors.a = 'h'\nglobal.x = 1\n[script]\ncluster.weight = 1";
         assert_eq!(read(text), Ok(vec!["h:7400".to_owned()]));
         assert_eq!(split(text).1, "\nglobal.x = 1\n[script]\ncluster.weight = 1");
+    }
+
+    #[test]
+    fn a_new_member_changes_only_the_list() {
+        let address = "[2001:db8::1]:7400".to_owned();
+        let member = ListedMember { name: "w.x".to_owned(), address, role: Role::Witness };
+        let rest = "\n# Ours.\n[instance.web]\npriority   = 7 # seven\n";
+        for (before, after) in [
+            (
+                "[cluster.directors]\na = 'h'\n",
+                "\n[cluster.witnesses]\n\"w.x\" = \"2001:db8::1\"\n",
+            ),
+            (
+                "[cluster.directors]\na = 'h'\n[cluster.witnesses]\nb = 'i'\n",
+                "\"w.x\" = \"2001:db8::1\"\n",
+            ),
+            ("cluster.directors.a = 'h'\n", "cluster.witnesses.\"w.x\" = \"2001:db8::1\"\n"),
+        ] {
+            let text = with_member(&format!("{before}{rest}"), &member).unwrap();
+            assert_eq!(text, format!("{before}{after}{rest}"));
+        }
+        for text in [
+            "cluster = { directors = { a = 'h' } }",
+            "\u{feff}[cluster]\r\ndirectors = { a = 'h' }\r\n",
+        ] {
+            let all = read(&with_member(text, &member).unwrap());
+            assert_eq!(all, Ok(vec!["h:7400".to_owned(), member.address.clone()]));
+        }
     }
 
     #[test]

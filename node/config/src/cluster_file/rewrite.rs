@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use toml_edit::{Array, DocumentMut, Item, RawString, TableLike, TomlError, Value};
 
-use super::split;
+use super::{ClusterSection, ListedMember, split};
 use crate::document::{parse_toml, to_toml};
 
 /// The keys that name a table in a list.
@@ -41,6 +41,18 @@ pub fn rewrite(text: &str, target: &str, settings: &[(&str, String)]) -> Result<
         None => format!("{}\n\n{target}", with_settings(section.parse()?).trim()),
     };
     Ok(with_line_ends_of(text, merged))
+}
+
+/// The file `text` with `member` in its list of members. All else keeps its text.
+///
+/// # Errors
+/// If the file is not TOML.
+pub fn with_member(text: &str, member: &ListedMember) -> Result<String, TomlError> {
+    let mut section = ClusterSection::default();
+    section.add(member);
+    let mut file: DocumentMut = text.parse()?;
+    merge(file.as_item_mut(), &Item::None, section.to_toml().parse::<DocumentMut>()?.as_item());
+    Ok(with_line_ends_of(text, file.to_string()))
 }
 
 /// Like [`rewrite`], from the canonical form `base` of a whole file to a `target` that may be invalid.

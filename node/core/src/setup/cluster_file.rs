@@ -12,8 +12,11 @@ use super::{Choices, Goal, Host, Refusal, names};
 
 const INSTANCE: &str = "VI_1";
 
-/// The priority of the first director. The others have none, and so come last.
-const FIRST_PRIORITY: u8 = 150;
+const ENDPOINT: &str = "service";
+
+/// The priorities of the first director, and of the others.
+const PRIORITIES: [Option<u8>; 2] = [Some(150), Some(100)];
+const PRIORITIES_OF_0_5: [Option<u8>; 2] = [Some(150), None];
 
 #[derive(Clone, Debug)]
 pub(super) struct File {
@@ -37,17 +40,63 @@ impl File {
 
     /// The file of a cluster that has not been founded yet.
     pub(super) fn new(goal: &Goal, choices: &Choices, hosts: &[Host]) -> Result<Self, Refusal> {
-        let text = match goal {
-            Goal::File(text) => text.clone(),
-            Goal::Keepalived(config) => members(hosts, &vips_of(config), choices)?,
-            Goal::Vips(wanted) => {
-                let places = place_vips(wanted, hosts, choices)?;
-                let addresses = Vec::from_iter(wanted.iter().map(|vip| vip.address));
-                let vrid = choices.vrid.unwrap_or_else(|| free_vrid(&addresses, hosts));
-                members(hosts, &addresses, choices)? + &instance(hosts, &places, vrid)
+        let parse =
+            |text: String| Self::parse("the cluster file", &format!("{}\n", text.trim_end()));
+        let wanted = match goal {
+            Goal::File(text) => return parse(text.clone()),
+            Goal::Keepalived(config) => return parse(members(hosts, &vips_of(config), choices)?),
+            Goal::Vips(wanted) if wanted.is_empty() => {
+                let remedy = "add --vip ADDRESS or --from-keepalived, or give a cluster file";
+                return Err(Refusal::new(
+                    "these hosts have no cluster, so say what to serve",
+                    remedy,
+                ));
             }
+            Goal::Vips(wanted) => wanted,
         };
-        Self::parse("the cluster file", &format!("{}\n", text.trim_end()))
+        let places = place_vips(wanted, hosts, choices)?;
+        let addresses = Vec::from_iter(wanted.iter().map(|vip| vip.address));
+        let vrid = choices.vrid.unwrap_or_else(|| free_vrid(&addresses, hosts));
+        let members = members(hosts, &addresses, choices)?;
+        let url = choices.track.as_deref();
+        let with =
+            |priorities| parse(members.clone() + &instance(hosts, &places, vrid, url, priorities));
+        // An interrupted run of that version is finished with its own file.
+        let earlier = with(PRIORITIES_OF_0_5)?;
+        let mut found = hosts.iter().filter_map(|host| host.facts.director.parsed_file());
+        if found.any(|file| file.says_the_same_as(&earlier)) {
+            Ok(earlier)
+        } else {
+            with(PRIORITIES)
+        }
+    }
+
+    pub(super) fn lists(&self, member: &ListedMember) -> bool {
+        self.section.members().contains(member)
+    }
+
+    pub(super) fn lists_all_of(&self, other: &Self) -> bool {
+        other.section.members().iter().all(|member| self.lists(member))
+    }
+
+    /// The same file, in which these members are listed too.
+    pub(super) fn with_members<'a>(
+        &self,
+        members: impl IntoIterator<Item = &'a ListedMember>,
+    ) -> Result<Self, Refusal> {
+        let mut text = self.text.clone();
+        for member in members.into_iter().filter(|member| !self.lists(member)) {
+            text = cluster_file::with_member(&text, member).map_err(|_| {
+                Refusal::new("a cluster file is not TOML", "run `leasehold check` on each director")
+            })?;
+        }
+        Self::parse("the cluster file", &text)
+    }
+
+    /// The same file with another configuration. What does not change keeps its text.
+    pub(super) fn with_config(&self, config: &Config) -> Self {
+        let text = cluster_file::rewrite(&self.text, &document::to_toml(config), &[]).ok();
+        text.and_then(|text| Self::parse("", &text).ok()).unwrap_or_else(|| self.clone())
     }
 
     /// The comments and the layout do not count.
@@ -67,7 +116,10 @@ impl File {
     }
 
     /// A witness needs only the members, so it gets none of the configuration's passwords.
-    pub(super) fn for_witness(&self) -> String {
+    pub(super) fn for_role(&self, role: Role) -> String {
+        if role == Role::Director {
+            return self.text.clone();
+        }
         let ClusterSection { directors, witnesses, .. } = self.section.clone();
         let section = ClusterSection { directors, witnesses, ..ClusterSection::default() };
         format!("{}\n", section.to_toml().trim_end())
@@ -102,23 +154,39 @@ pub(super) fn vips_of(config: &Config) -> Vec<IpAddr> {
 /// The `[cluster]` section.
 fn members(hosts: &[Host], vips: &[IpAddr], choices: &Choices) -> Result<String, Refusal> {
     let mut section = ClusterSection { timing: choices.timing.clone(), ..Default::default() };
-    for (host, name) in hosts.iter().zip(names(hosts)) {
-        if section.members().iter().any(|member| member.name == name) {
-            let reason = format!("two hosts would be called {name}");
-            return Err(Refusal::new(reason, format!("name them, as in ds2={}", host.destination)));
-        }
-        let address = member_address(host, hosts, vips, choices.network)?;
-        let with_port = choices.port.map(|port| SocketAddr::new(address, port).to_string());
-        let table = match host.role {
-            Role::Director => &mut section.directors,
-            Role::Witness => &mut section.witnesses,
-        };
-        table.insert(name, with_port.unwrap_or_else(|| address.to_string()));
+    for nth in 0..hosts.len() {
+        section.add(&new_entry(nth, hosts, &section.members(), vips, choices)?);
     }
     Ok(section.to_toml())
 }
 
-fn instance(hosts: &[Host], VipPlaces { vips, interfaces }: &VipPlaces, vrid: u8) -> String {
+/// The entry of a host that is not `listed` yet. Its address is near those of `neighbours`.
+pub(super) fn new_entry(
+    nth: usize,
+    hosts: &[Host],
+    listed: &[ListedMember],
+    neighbours: &[IpAddr],
+    choices: &Choices,
+) -> Result<ListedMember, Refusal> {
+    let host = &hosts[nth];
+    let name = names(hosts).remove(nth);
+    if listed.iter().any(|member| member.name == name) {
+        let reason = format!("two hosts would be called {name}");
+        return Err(Refusal::new(reason, format!("name them, as in ds2={}", host.destination)));
+    }
+    let address = member_address(host, hosts, neighbours, choices.network)?;
+    let with_port = choices.port.map(|port| SocketAddr::new(address, port).to_string());
+    let address = with_port.unwrap_or_else(|| cluster_file::with_port(&address.to_string()));
+    Ok(ListedMember { name, address, role: host.role })
+}
+
+fn instance(
+    hosts: &[Host],
+    VipPlaces { vips, interfaces }: &VipPlaces,
+    vrid: u8,
+    url: Option<&str>,
+    priorities: [Option<u8>; 2],
+) -> String {
     let quoted = |text: &str| toml::Value::from(text).to_string();
     let mut text = format!("[instance.{INSTANCE}]\nvirtual_router_id = {vrid}\n");
     let _ = writeln!(text, "interface = {}", quoted(&interfaces[0]));
@@ -135,11 +203,16 @@ fn instance(hosts: &[Host], VipPlaces { vips, interfaces }: &VipPlaces, vrid: u8
     for (nth, ((_, name), interface)) in named.zip(interfaces).enumerate() {
         let is_bare = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
         let key = if is_bare { name } else { quoted(&name) };
-        if nth == 0 {
-            let _ = writeln!(text, "director.{key}.priority = {FIRST_PRIORITY}");
-        } else if *interface != interfaces[0] {
+        if let Some(priority) = priorities[nth.min(1)] {
+            let _ = writeln!(text, "director.{key}.priority = {priority}");
+        }
+        if *interface != interfaces[0] {
             let _ = writeln!(text, "director.{key}.interface = {}", quoted(interface));
         }
+    }
+    if let Some(url) = url.map(quoted) {
+        let _ = writeln!(text, "track_endpoint = {{ {ENDPOINT} = {{}} }}");
+        let _ = writeln!(text, "\n[endpoint.{ENDPOINT}]\nurl = {url}");
     }
     text
 }
@@ -147,10 +220,9 @@ fn instance(hosts: &[Host], VipPlaces { vips, interfaces }: &VipPlaces, vrid: u8
 /// The VRID of an interrupted run. Otherwise the VIP's last byte, which differs from that of other
 /// VIPs on the link, or the next number that no other router advertises.
 fn free_vrid(vips: &[IpAddr], hosts: &[Host]) -> u8 {
-    let mut files = hosts.iter().filter_map(|host| host.facts.director.file.as_ref());
-    let earlier = files.find_map(|text| {
-        Some(File::parse("", text).ok()?.config.instances.get(INSTANCE)?.virtual_router_id)
-    });
+    let mut files = hosts.iter().filter_map(|host| host.facts.director.parsed_file());
+    let earlier =
+        files.find_map(|file| Some(file.config.instances.get(INSTANCE)?.virtual_router_id));
     let first = match vips[0] {
         IpAddr::V4(address) => address.octets()[3],
         IpAddr::V6(address) => address.octets()[15],

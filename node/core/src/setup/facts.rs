@@ -7,6 +7,11 @@ use leasehold_model::{Config, Network, Role};
 use leasehold_node_config::cluster_file::ListedMember;
 use serde::{Deserialize, Serialize};
 
+use super::cluster_file::File;
+use super::{Refusal, Version};
+
+pub(super) const DIRECTORY: &str = "/etc/leasehold";
+
 #[derive(Clone, Debug)]
 pub struct Host {
     /// What ssh was given. Messages call the host by it.
@@ -31,7 +36,17 @@ pub struct HostFacts {
     pub macs: BTreeSet<String>,
     /// The virtual routers whose adverts it has heard.
     pub vrids: BTreeSet<u8>,
+    pub is_virtual_machine: bool,
     pub installation: Installation,
+    /// Why Leasehold cannot be installed.
+    pub install_obstacle: Option<String>,
+    pub program: Program,
+    /// Whether it has the drop-in that lifts the sandbox of the director's unit.
+    pub is_sandbox_lifted: bool,
+    /// The clusters that have a fence here, or a mask on keepalived's unit.
+    pub blocking_clusters: BTreeSet<String>,
+    /// Whether `realserver up` has set it up.
+    pub is_real_server: bool,
     pub firewall: Option<Firewall>,
     /// Why the host cannot be a director.
     pub director_obstacle: Option<String>,
@@ -48,6 +63,38 @@ pub struct HostAddress {
     pub prefix: u8,
     /// Whether it is global, primary, lasting, and on a link that is up.
     pub suits_member: bool,
+    /// Whether DHCP or a router's adverts have assigned it.
+    pub is_dynamic: bool,
+}
+
+/// The host's `/usr/bin/leasehold`, and what this run has brought to replace it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Program {
+    pub origin: Origin,
+    pub installed: Option<Version>,
+    /// `None` if the host needs another kind of package than it was given.
+    pub offered: Option<Version>,
+    /// Whether the host has all that is offered.
+    pub is_current: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Origin {
+    #[default]
+    Missing,
+    Deb,
+    Rpm,
+    /// The binary and its units are where `setup` or the archive puts them.
+    Copy,
+    Other,
+}
+
+/// A systemd unit that runs a member.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Unit {
+    Director,
+    /// With the name of its instance.
+    Witness(String),
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,6 +121,8 @@ pub struct UnitFacts {
     pub membership: Option<Membership>,
     pub is_enabled: bool,
     pub is_active: bool,
+    /// Whether its daemon was started from another binary than the installed one.
+    pub is_outdated: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,13 +132,109 @@ pub struct SecretFacts {
     pub is_directors: bool,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Membership {
     pub cluster: String,
+    pub name: String,
     /// host:port.
     pub listen: String,
     /// What the cluster runs or rehearses, if this member knows of a configuration.
     pub config: Option<Config>,
+    pub export: Option<Export>,
+    /// `None` if no daemon answers.
+    pub running: Option<RunningMember>,
+}
+
+/// The output of `leasehold export --cluster --local --json`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Export {
+    pub revision: u64,
+    pub toml: String,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct RunningMember {
+    pub holds_vips: bool,
+    pub is_rehearsing: bool,
+    /// What `ok-to-stop` says against its stop.
+    pub objection: Option<String>,
+}
+
+/// A whole cluster file, from which `setup` can make the cluster again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Backup {
+    pub cluster: String,
+    pub text: String,
+}
+
+impl Unit {
+    #[must_use]
+    pub fn name(&self) -> String {
+        match self {
+            Self::Director => "leasehold".to_owned(),
+            Self::Witness(instance) => format!("leasehold-witness@{instance}"),
+        }
+    }
+
+    #[must_use]
+    pub fn file_path(&self) -> String {
+        match self {
+            Self::Director => format!("{DIRECTORY}/cluster.toml"),
+            Self::Witness(instance) => format!("{DIRECTORY}/{instance}/cluster.toml"),
+        }
+    }
+}
+
+impl UnitFacts {
+    pub(super) fn cluster(&self) -> Option<&str> {
+        Some(&self.membership.as_ref()?.cluster)
+    }
+
+    pub(super) fn running(&self) -> Option<&RunningMember> {
+        self.membership.as_ref()?.running.as_ref()
+    }
+
+    /// The cluster as its log has it.
+    pub(super) fn exported(&self) -> Option<File> {
+        File::parse("", &self.membership.as_ref()?.export.as_ref()?.toml).ok()
+    }
+
+    pub(super) fn parsed_file(&self) -> Option<File> {
+        File::parse("", self.file.as_ref()?).ok()
+    }
+}
+
+impl Host {
+    /// The director's unit, whether or not it is used, and those of the witnesses.
+    pub(super) fn units(&self) -> impl Iterator<Item = (Unit, &UnitFacts)> {
+        let witnesses = self.facts.witnesses.iter();
+        let witnesses = witnesses.map(|(instance, facts)| (Unit::Witness(instance.clone()), facts));
+        std::iter::once((Unit::Director, &self.facts.director)).chain(witnesses)
+    }
+
+    /// Fails if a daemon runs that systemd cannot stop.
+    pub(super) fn check_is_managed(&self, facts: &UnitFacts, remedy: &str) -> Result<(), Refusal> {
+        let reason = format!("Leasehold runs on {}, but not by its unit", self.destination);
+        match facts.running().is_some() && !facts.is_active {
+            true => Err(Refusal::new(reason, remedy)),
+            false => Ok(()),
+        }
+    }
+}
+
+impl Backup {
+    /// The latest revision that one of these units has, or else a director's file. A director's
+    /// export comes first, since it has the arbiter.
+    pub(super) fn of(cluster: &str, units: &[(Unit, &UnitFacts)]) -> Option<Self> {
+        let exports = units.iter().filter_map(|(unit, facts)| {
+            let export = facts.membership.as_ref()?.export.as_ref()?;
+            Some(((*unit == Unit::Director, export.revision), &export.toml))
+        });
+        let directors = units.iter().filter(|(unit, _)| *unit == Unit::Director);
+        let file = directors.filter_map(|(_, facts)| facts.file.as_ref()).next();
+        let text = exports.max().map(|(_, text)| text).or(file)?.clone();
+        Some(Self { cluster: cluster.to_owned(), text })
+    }
 }
 
 impl HostAddress {

@@ -1,7 +1,8 @@
-//! The decisions of `leasehold setup`: from what was found on the hosts, to the steps that each lacks.
+//! The decisions of `leasehold setup`, [`upgrade`] and [`uninstall`]: from what was found on the
+//! hosts, to the steps that each lacks.
 //!
-//! Nothing records a run's progress. Every step adds something that the next survey finds, so the plan
-//! of a second run is what the first left undone.
+//! Nothing records a run's progress. Every step changes something that the next survey finds, so the
+//! plan of a second run is what the first left undone.
 
 mod addresses;
 mod cluster_file;
@@ -10,6 +11,10 @@ mod founded;
 mod plan;
 #[cfg(test)]
 mod tests;
+pub mod uninstall;
+pub mod upgrade;
+mod version;
+mod warnings;
 
 use std::net::IpAddr;
 
@@ -17,13 +22,17 @@ use leasehold_model::{Config, Network};
 
 pub use addresses::only_address;
 pub use facts::{
-    Firewall, Host, HostAddress, HostFacts, Installation, Membership, SecretFacts, UnitFacts,
+    Backup, Export, Firewall, Host, HostAddress, HostFacts, Installation, Membership, Origin,
+    Program, RunningMember, SecretFacts, Unit, UnitFacts,
 };
 pub use plan::{Plan, PlannedMember, Step, plan};
+pub use version::Version;
+pub use warnings::warnings;
 
 /// What the cluster is to serve.
 #[derive(Clone, Debug)]
 pub enum Goal {
+    /// Without any, the hosts must have a cluster already.
     Vips(Vec<WantedVip>),
     /// The text of a finished cluster file.
     File(String),
@@ -46,9 +55,11 @@ pub struct Choices {
     pub port: Option<u16>,
     pub vrid: Option<u8>,
     pub timing: Option<String>,
+    /// The URL of the local service that the VIPs follow.
+    pub track: Option<String>,
 }
 
-/// Why nothing is set up: one line, which ends with the remedy.
+/// Why nothing is changed: one line, which ends with the remedy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal(String);
 

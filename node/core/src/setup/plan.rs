@@ -7,10 +7,10 @@ use leasehold_model::{Config, Role};
 use leasehold_node_config::cluster_file::ListedMember;
 
 use super::cluster_file::File;
-use super::founded::{self, OTHER_HOST, own_file};
-use super::{Choices, Firewall, Goal, Host, Installation, Refusal, UnitFacts};
-
-const DIRECTORY: &str = "/etc/leasehold";
+use super::facts::DIRECTORY;
+use super::founded::{Founded, OTHER_HOST, own_file};
+use super::{Choices, Firewall, Goal, Host, Installation, Refusal, Unit, UnitFacts};
+use crate::changes::migration::runs_scripts;
 
 /// In the order in which the hosts take them. No host starts before all have their files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,6 +18,7 @@ pub enum Step {
     Install,
     /// Only the check of the ports adds this step.
     OpenFirewall(Firewall),
+    LiftSandbox,
     WriteSecret,
     WriteFile,
     Start,
@@ -27,6 +28,9 @@ pub enum Step {
 pub struct Plan {
     /// In the order of the hosts.
     pub members: Vec<PlannedMember>,
+    /// The members that a founded cluster gets, one after the other. Each is first listed in the
+    /// files of the members before it, and only then takes its own steps.
+    pub additions: Vec<usize>,
     /// The director whose secret the others get. It creates the secret if it has none.
     pub secret_source: usize,
     /// The configuration that the cluster has, or else the configuration of its file.
@@ -34,123 +38,100 @@ pub struct Plan {
     /// Whether the cluster has a configuration already.
     pub is_configured: bool,
     pub has_arbiter: bool,
+    pub has_timing: bool,
 }
 
 #[derive(Clone, Debug)]
 pub struct PlannedMember {
     pub listed: ListedMember,
-    /// For a witness, the instance of its unit.
-    pub instance: Option<String>,
+    pub unit: Unit,
     /// The text of the cluster file, for [`Step::WriteFile`].
     pub file: String,
     pub steps: Vec<Step>,
     /// What its unit has now.
-    pub unit: UnitFacts,
+    pub facts: UnitFacts,
 }
 
 impl PlannedMember {
     #[must_use]
-    pub fn unit_name(&self) -> String {
-        let witness = self.instance.as_ref().map(|name| format!("leasehold-witness@{name}"));
-        witness.unwrap_or_else(|| "leasehold".to_owned())
-    }
-
-    #[must_use]
-    pub fn file_path(&self) -> String {
-        let folder = self.instance.as_ref().map(|name| format!("/{name}")).unwrap_or_default();
-        format!("{DIRECTORY}{folder}/cluster.toml")
-    }
-
-    #[must_use]
     pub fn port(&self) -> &str {
         port_of(&self.listed.address)
+    }
+
+    #[must_use]
+    pub fn has_joined(&self) -> bool {
+        self.facts.membership.is_some()
     }
 }
 
 /// # Errors
 /// If a choice is not clear, or if a step would have to replace something.
 pub fn plan(goal: &Goal, choices: &Choices, hosts: &[Host]) -> Result<Plan, Refusal> {
-    let founded = founded::cluster_file(goal, hosts)?;
-    let running = hosts.iter().find_map(|host| {
-        founded.as_ref().and(host.facts.director.membership.as_ref())?.config.as_ref()
-    });
+    let founded = Founded::find(goal, choices, hosts)?;
     let file = match &founded {
-        Some(file) => file.clone(),
+        Some(founded) => {
+            founded.check_is_wanted(goal, choices, hosts)?;
+            founded.file.with_members(&founded.entries)?
+        }
         None => File::new(goal, choices, hosts)?,
     };
-    let config = running.unwrap_or(&file.config).clone();
-    if founded.is_some() {
-        founded::check_is_wanted(goal, choices, hosts, &file, &config)?;
-    }
     let entries = hosts.iter().zip(file.entries(hosts)?);
-    let members = entries.map(|(host, listed)| member(host, listed, &file, founded.is_some()));
+    let members = entries.map(|(host, listed)| member(host, listed, &file, founded.as_ref()));
     let mut members: Vec<_> = members.collect::<Result<_, _>>()?;
     check_one_cluster(hosts, &members)?;
     let secret_source = secret_source(hosts, &members)?;
-    if members.iter().all(|member| member.unit.membership.is_some()) {
+    if members.iter().all(PlannedMember::has_joined) {
         // Only a host that is to join needs the secret.
         members.iter_mut().for_each(|member| member.steps.retain(|s| *s != Step::WriteSecret));
     }
-    let is_configured = running.is_some();
-    let has_arbiter = file.section.arbiter.is_some();
-    Ok(Plan { members, secret_source, config, is_configured, has_arbiter })
+    let running = founded.as_ref().and_then(|founded| founded.config.clone());
+    let mut plan = Plan {
+        members,
+        additions: Vec::new(),
+        secret_source,
+        is_configured: running.is_some(),
+        config: running.unwrap_or_else(|| file.config.clone()),
+        has_arbiter: file.section.arbiter.is_some(),
+        has_timing: file.section.timing.is_some() || file.section.profile.is_some(),
+    };
+    if let Some(founded) = &founded {
+        check_versions(hosts, &plan.members)?;
+        plan.order_additions(founded)?;
+    }
+    plan.lift_sandboxes(goal, hosts);
+    Ok(plan)
 }
 
 fn member(
     host: &Host,
     listed: ListedMember,
     file: &File,
-    is_founded: bool,
+    founded: Option<&Founded>,
 ) -> Result<PlannedMember, Refusal> {
-    let facts = &host.facts;
-    let destination = &host.destination;
-    let (instance, text) = match listed.role {
-        Role::Director => (None, file.text.clone()),
-        Role::Witness => (Some(witness_instance(host, file)), file.for_witness()),
+    let unit = match listed.role {
+        Role::Director => Unit::Director,
+        Role::Witness => Unit::Witness(witness_instance(host, file, founded)),
     };
-    let unit = match &instance {
-        None => facts.director.clone(),
-        Some(name) => facts.witnesses.get(name).cloned().unwrap_or_default(),
-    };
+    let own = host.units().find(|(other, _)| *other == unit);
+    let facts = own.map(|(_, facts)| facts.clone()).unwrap_or_default();
     let lacks = [
-        (Step::Install, facts.installation != Installation::Complete),
-        (Step::WriteSecret, unit.secret.is_none()),
-        (Step::WriteFile, unit.file.is_none()),
-        (Step::Start, !(unit.is_enabled && unit.is_active)),
+        (Step::Install, host.facts.installation != Installation::Complete),
+        (Step::WriteSecret, facts.secret.is_none()),
+        (Step::WriteFile, facts.file.is_none()),
+        (Step::Start, !(facts.is_enabled && facts.is_active)),
     ];
     let steps = lacks.into_iter().filter_map(|(step, lacks)| lacks.then_some(step)).collect();
-    let member = PlannedMember { listed, instance, file: text, steps, unit };
-    let is_director = member.instance.is_none();
-    if let Some(text) = &member.unit.file {
-        // Only a new cluster takes its configuration from a director's file.
-        let is_same = match is_director && !is_founded {
-            true => File::says_the_same_as,
-            false => File::has_members_of,
-        };
-        if !is_same(&own_file(host, text)?, file) {
-            return Err(Refusal::new(
-                format!(
-                    "{destination} has another {}, which setup never replaces",
-                    member.file_path()
-                ),
-                "move it away, or give a copy of it to `leasehold setup`",
-            ));
-        }
+    let member = PlannedMember { file: file.for_role(listed.role), listed, unit, steps, facts };
+    if !member.has_joined() {
+        check_may_join(host, &member, file, founded.is_some())?;
     }
-    let is_new = member.unit.membership.is_none();
-    let obstacle = if is_director { &facts.director_obstacle } else { &facts.witness_obstacle };
-    if let Some(obstacle) = obstacle.as_ref().filter(|_| is_new) {
-        let role = member.listed.role;
-        return Err(Refusal(format!("{destination} cannot be a {role}: {obstacle}")));
+    let destination = &host.destination;
+    let obstacle = host.facts.install_obstacle.as_ref();
+    if let Some(obstacle) = obstacle.filter(|_| member.steps.contains(&Step::Install)) {
+        return Err(Refusal(format!("{destination}: {obstacle}")));
     }
-    if is_new && member.unit.is_active && member.unit.file.is_none() {
-        let reason = format!("Leasehold runs on {destination}, with data in another directory");
-        return Err(Refusal::new(reason, OTHER_HOST));
-    }
-    let witnesses = facts.witnesses.iter().map(|(name, unit)| (Some(name), unit));
-    let mut others = witnesses.chain([(None, &facts.director)]).filter_map(|(name, unit)| {
-        unit.membership.as_ref().filter(|_| name != member.instance.as_ref())
-    });
+    let others = host.units().filter(|(unit, _)| *unit != member.unit);
+    let mut others = others.filter_map(|(_, facts)| facts.membership.as_ref());
     if others.any(|other| port_of(&other.listen) == member.port()) {
         return Err(Refusal::new(
             format!("{destination} is a member of another cluster, on port {}", member.port()),
@@ -160,13 +141,59 @@ fn member(
     Ok(member)
 }
 
-/// The instance whose file lists these members. Otherwise an unused name, after the first director.
-fn witness_instance(host: &Host, file: &File) -> String {
+fn check_may_join(
+    host: &Host,
+    member: &PlannedMember,
+    file: &File,
+    is_founded: bool,
+) -> Result<(), Refusal> {
+    let destination = &host.destination;
+    let role = member.listed.role;
+    if let Some(text) = &member.facts.file {
+        let own = own_file(host, text)?;
+        // Only a new cluster takes its configuration from a director's file.
+        let fits = match role {
+            _ if is_founded => own.lists(&member.listed) && file.lists_all_of(&own),
+            Role::Director => own.says_the_same_as(file),
+            Role::Witness => own.has_members_of(file),
+        };
+        if !fits {
+            let path = member.unit.file_path();
+            return Err(Refusal::new(
+                format!("{destination} has another {path}, which setup never replaces"),
+                "move it away, or give a copy of it to `leasehold setup`",
+            ));
+        }
+    }
+    let obstacle = match role {
+        Role::Director => &host.facts.director_obstacle,
+        Role::Witness => &host.facts.witness_obstacle,
+    };
+    if let Some(obstacle) = obstacle {
+        return Err(Refusal(format!("{destination} cannot be a {role}: {obstacle}")));
+    }
+    if member.facts.is_active && member.facts.file.is_none() {
+        let reason = format!("Leasehold runs on {destination}, with data in another directory");
+        return Err(Refusal::new(reason, OTHER_HOST));
+    }
+    Ok(())
+}
+
+/// The instance that is or will be a member of this cluster. Otherwise an unused name, after the
+/// first director.
+fn witness_instance(host: &Host, file: &File, founded: Option<&Founded>) -> String {
     let witnesses = &host.facts.witnesses;
-    let is_own = |text: &String| File::parse("", text).is_ok_and(|own| own.has_members_of(file));
-    if let Some((name, _)) =
-        witnesses.iter().find(|(_, unit)| unit.file.as_ref().is_some_and(is_own))
-    {
+    let is_own = |facts: &UnitFacts| {
+        let has_file = |fits: fn(&File, &File) -> bool| {
+            facts.parsed_file().is_some_and(|own| fits(file, &own))
+        };
+        match founded {
+            Some(founded) if facts.cluster() == Some(&founded.id) => true,
+            Some(_) if facts.membership.is_none() => has_file(File::lists_all_of),
+            Some(_) | None => has_file(File::has_members_of),
+        }
+    };
+    if let Some((name, _)) = witnesses.iter().find(|(_, facts)| is_own(facts)) {
         return name.clone();
     }
     let first = file.section.directors.keys().next().cloned().unwrap_or_default();
@@ -180,7 +207,7 @@ fn witness_instance(host: &Host, file: &File) -> String {
 
 fn check_one_cluster(hosts: &[Host], members: &[PlannedMember]) -> Result<(), Refusal> {
     let joined = Vec::from_iter(hosts.iter().zip(members).filter_map(|(host, member)| {
-        Some((&host.destination, member.listed.role, &member.unit.membership.as_ref()?.cluster))
+        Some((&host.destination, member.listed.role, member.facts.cluster()?))
     }));
     let director = joined.iter().find(|(_, role, _)| *role == Role::Director);
     let own = director.map(|(_, _, cluster)| *cluster);
@@ -191,10 +218,28 @@ fn check_one_cluster(hosts: &[Host], members: &[PlannedMember]) -> Result<(), Re
     })
 }
 
+/// An older version could not read the cluster's log.
+fn check_versions(hosts: &[Host], members: &[PlannedMember]) -> Result<(), Refusal> {
+    let (joined, joining): (Vec<_>, Vec<_>) =
+        hosts.iter().zip(members).partition(|(_, member)| member.has_joined());
+    let versions = joined.iter().filter_map(|(host, _)| host.facts.program.installed);
+    let Some(needed) = versions.min() else { return Ok(()) };
+    for (Host { destination, facts, .. }, _) in joining {
+        let own = facts.program.installed.or(facts.program.offered);
+        if let Some(own) = own.filter(|own| *own < needed) {
+            return Err(Refusal::new(
+                format!("the cluster has {needed}, but {destination} would join with {own}"),
+                format!("install {needed} there first"),
+            ));
+        }
+    }
+    Ok(())
+}
+
 fn secret_source(hosts: &[Host], members: &[PlannedMember]) -> Result<usize, Refusal> {
     let is_director = |nth: &usize| members[*nth].listed.role == Role::Director;
     let secrets: BTreeMap<usize, _> =
-        (0..members.len()).filter_map(|nth| Some((nth, members[nth].unit.secret?))).collect();
+        (0..members.len()).filter_map(|nth| Some((nth, members[nth].facts.secret?))).collect();
     let source = secrets.keys().copied().find(|nth| is_director(nth) && secrets[nth].is_directors);
     for (nth, secret) in &secrets {
         let host = &hosts[*nth].destination;
@@ -215,6 +260,58 @@ fn secret_source(hosts: &[Host], members: &[PlannedMember]) -> Result<usize, Ref
 }
 
 impl Plan {
+    /// Finds the members that the cluster or a member's file lacks, and gives each its first file.
+    fn order_additions(&mut self, founded: &Founded) -> Result<(), Refusal> {
+        let joined = self.members.iter().filter(|member| member.has_joined());
+        let files = Vec::from_iter(joined.filter_map(|member| member.facts.parsed_file()));
+        let is_added = |member: &PlannedMember| {
+            let is_unknown = founded.joined.iter().any(|all| !all.contains(&member.listed));
+            files.iter().any(|file| !file.lists(&member.listed))
+                || (is_unknown && !member.has_joined())
+        };
+        let positions = 0..self.members.len();
+        self.additions = positions.filter(|nth| is_added(&self.members[*nth])).collect();
+        // What an interrupted run has begun comes first.
+        self.additions.sort_by_key(|nth| {
+            let member = &self.members[*nth];
+            (!member.has_joined(), !files.iter().any(|file| file.lists(&member.listed)))
+        });
+        if self.additions.is_empty() {
+            return Ok(());
+        }
+        // The first director's file may be out of date, or have an edit that was never reloaded.
+        let mut file = founded.file.with_config(&self.config);
+        for nth in &self.additions {
+            let member = &mut self.members[*nth];
+            file = file.with_members([&member.listed])?;
+            member.file = file.for_role(member.listed.role);
+        }
+        Ok(())
+    }
+
+    /// keepalived's scripts need what they had under keepalived. A new director runs them like the others.
+    fn lift_sandboxes(&mut self, goal: &Goal, hosts: &[Host]) {
+        let directors = hosts.iter().zip(&mut self.members);
+        let directors = Vec::from_iter(directors.filter(|(_, own)| own.unit == Unit::Director));
+        let is_usual =
+            directors.iter().any(|(host, own)| own.has_joined() && host.facts.is_sandbox_lifted);
+        for (host, member) in directors {
+            let imports_scripts = !self.is_configured
+                && matches!(goal, Goal::Keepalived(config) if runs_scripts(config, &member.listed.name));
+            if !host.facts.is_sandbox_lifted
+                && (imports_scripts || (is_usual && !member.has_joined()))
+            {
+                member.steps.push(Step::LiftSandbox);
+                member.steps.sort();
+            }
+        }
+    }
+
+    #[must_use]
+    pub fn changes_nothing(&self) -> bool {
+        self.additions.is_empty() && self.members.iter().all(|member| member.steps.is_empty())
+    }
+
     /// Refuses a VIP that somebody else has. `answered` has each VIP for which the directors have
     /// probed, with the MAC addresses that replied. A running director of this cluster may have a VIP.
     ///
@@ -227,7 +324,9 @@ impl Plan {
     ) -> Result<(), Refusal> {
         let (running, idle): (Vec<_>, Vec<_>) =
             hosts.iter().zip(&self.members).partition(|(_, member)| {
-                member.instance.is_none() && member.unit.is_active && member.unit.file.is_some()
+                member.unit == Unit::Director
+                    && member.facts.is_active
+                    && member.facts.file.is_some()
             });
         let is_foreign = |mac: &&String| running.iter().all(|(h, _)| !h.facts.macs.contains(*mac));
         for (vip, macs) in answered {

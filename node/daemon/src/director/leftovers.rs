@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::path::Path;
 
-use anyhow::{Context, bail};
+use anyhow::{Context, anyhow, bail};
 use leasehold_dataplane::address::Addresses;
 use leasehold_dataplane::fence::{Fence, FenceError, Gate, boot_now};
 use leasehold_dataplane::plan::Bound;
@@ -134,14 +134,29 @@ pub async fn abandon(pin_dir: &Path) -> anyhow::Result<()> {
     // Nothing was ever bound behind an incomplete fence.
     if let Ok(mut gate) = Gate::adopt(pin_dir) {
         gate.close_all()?;
-        let bound = Addresses::open()?.read().await?;
-        let theirs = |vip: &Zoned| bound.iter().any(|entry| entry.own && entry.vip() == *vip);
-        let ours = gate.vips()?.into_keys().filter(|vip| !theirs(vip));
-        let ours = ours.map(|vip| vip.address).collect();
-        let stripped = leasehold_dataplane::strip(None, &ours).await;
+        let stripped = leasehold_dataplane::strip(None, &own_vips(&gate).await?).await;
         stripped.context("unbinding the fenced VIPs")?;
     }
     Fence::remove(pin_dir).with_context(|| format!("removing the fence at {}", pin_dir.display()))
+}
+
+/// Ends the connections that would send from a VIP once this fence is gone.
+pub async fn end_connections(pin_dir: &Path) -> anyhow::Result<()> {
+    let Ok(gate) = Gate::adopt(pin_dir) else { return Ok(()) };
+    let vips = own_vips(&gate).await?;
+    leasehold_dataplane::connections::end_all(&vips).map_err(|error| {
+        anyhow!(
+            "cannot end the VIPs' connections ({error}), so the fence stays; restart the programs \
+             that listened on the VIPs, and wait until `ss -tun` lists none"
+        )
+    })
+}
+
+/// The fence's VIPs, without those that another program has bound.
+async fn own_vips(gate: &Gate) -> anyhow::Result<BTreeSet<IpAddr>> {
+    let bound = Addresses::open()?.read().await?;
+    let theirs = |vip: &Zoned| bound.iter().any(|entry| entry.own && entry.vip() == *vip);
+    Ok(gate.vips()?.into_keys().filter(|vip| !theirs(vip)).map(|vip| vip.address).collect())
 }
 
 #[cfg(test)]

@@ -20,3 +20,8 @@ pub fn services_journal(identity: &Identity) -> PathBuf {
     let name = format!("{}-{}.services", identity.cluster(), identity.node());
     Path::new(JOURNALS).join(name)
 }
+
+/// The cluster to which a [`pin_dir`] or a [`services_journal`] belongs.
+pub fn cluster_of(path: &Path) -> Option<&str> {
+    Some(path.file_name()?.to_str()?.rsplit_once('-')?.0)
+}

@@ -131,10 +131,14 @@ fn security() -> Finding {
     }
 }
 
+pub(crate) fn is_virtual_machine() -> bool {
+    let cpu = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    let flags = cpu.lines().find(|line| line.starts_with("flags")).unwrap_or_default();
+    flags.split_whitespace().any(|flag| flag == "hypervisor")
+}
+
 fn virtual_machine() -> Option<Finding> {
-    let cpu = fs::read_to_string("/proc/cpuinfo").ok()?;
-    let flags = cpu.lines().find(|line| line.starts_with("flags"))?;
-    flags.split_whitespace().any(|flag| flag == "hypervisor").then(|| {
+    is_virtual_machine().then(|| {
         Finding::warning(
             "clock",
             "this is a virtual machine: after a pause that stops its clocks, it may briefly serve \

@@ -2,13 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::time::Duration;
 
 use anyhow::bail;
 use leasehold_model::Role;
-use leasehold_node_core::setup::{Goal, Host, Plan, Step};
+use leasehold_node_core::observability::status::Readiness;
+use leasehold_node_core::setup::{Goal, Host, Plan, Step, Unit};
 
 use super::agent::{Peer, Request};
 use super::remote::{Remote, on_all};
+
+/// How long an election or a move may delay the plan.
+const SETTLES_WITHIN: Duration = Duration::from_secs(5);
 
 /// Adds the steps that open firewalls, if `may_open_firewall`.
 pub(super) fn run(
@@ -18,8 +23,14 @@ pub(super) fn run(
     plan: &mut Plan,
     may_open_firewall: bool,
 ) -> anyhow::Result<()> {
-    if plan.members.iter().all(|member| member.steps.is_empty()) {
+    if plan.changes_nothing() {
         return Ok(());
+    }
+    // A member that this run starts or reinstalls is awaited later.
+    let mut others =
+        plan.members.iter().enumerate().filter(|(nth, _)| !plan.additions.contains(nth));
+    if !plan.additions.is_empty() && others.all(|(_, member)| member.steps.is_empty()) {
+        require_all_members(remotes, plan, SETTLES_WITHIN)?;
     }
     if !matches!(goal, Goal::Keepalived(_)) {
         check_vips(remotes, hosts, plan)?;
@@ -45,6 +56,20 @@ pub(super) fn run(
     Ok(())
 }
 
+/// A new member counts towards the quorum, so beside a missing member it could cost that.
+pub(super) fn require_all_members(
+    remotes: &mut [Remote],
+    plan: &Plan,
+    timeout: Duration,
+) -> anyhow::Result<()> {
+    let request = Request::Obstacle(Unit::Director, Readiness::MembersUp);
+    let director = &mut remotes[plan.secret_source];
+    match director.named(|director| director.wait(&request, timeout))? {
+        Some(why) => bail!("a member is added only while all others answer: {why}"),
+        None => Ok(()),
+    }
+}
+
 fn check_vips(remotes: &mut [Remote], hosts: &[Host], plan: &Plan) -> anyhow::Result<()> {
     let answers = on_all(remotes, |nth, remote| -> anyhow::Result<Vec<(IpAddr, Vec<String>)>> {
         let member = &plan.members[nth].listed;
@@ -65,7 +90,7 @@ pub(super) fn closed_ports(
 ) -> anyhow::Result<BTreeMap<usize, String>> {
     let peers = Vec::from_iter(plan.members.iter().map(|member| Peer {
         address: member.listed.address.clone(),
-        is_daemon: member.unit.is_active,
+        is_daemon: member.facts.is_active,
     }));
     on_all(remotes, |nth, remote| match &peers[nth] {
         Peer { is_daemon: true, .. } => Ok(()),

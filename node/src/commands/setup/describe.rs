@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 
 use leasehold_daemon::member::cluster_file::DEFAULT_PATH;
-use leasehold_node_core::setup::{Goal, Plan, PlannedMember, Step};
+use leasehold_node_core::setup::{Goal, Host, Plan, PlannedMember, Step, warnings};
 
 use super::package::Package;
 use super::remote::Remote;
+use crate::support::sandbox::DROP_IN;
 use crate::support::sheet::{Sheet, Tone, heading, plain};
 
-const INDENT: &str = "  ";
+pub(super) const INDENT: &str = "  ";
 
-pub(super) fn plan(plan: &Plan, goal: &Goal, remotes: &[Remote]) -> String {
+pub(super) fn plan(plan: &Plan, goal: &Goal, hosts: &[Host], remotes: &[Remote]) -> String {
     let mut rows = vec![heading(["HOST", "NAME", "ROLE", "ADDRESS"])];
     let mut hosts_by_step: BTreeMap<(Step, String), Vec<&str>> = BTreeMap::new();
     for (member, remote) in plan.members.iter().zip(remotes) {
@@ -25,7 +26,7 @@ pub(super) fn plan(plan: &Plan, goal: &Goal, remotes: &[Remote]) -> String {
     let mut sheet = Sheet::for_stdout();
     sheet.table(&rows);
     // Other files may have passwords.
-    let is_new = plan.members.iter().all(|member| member.unit.membership.is_none());
+    let is_new = !plan.members.iter().any(PlannedMember::has_joined);
     if is_new && !matches!(goal, Goal::File(_)) {
         sheet.gap();
         sheet.line(Tone::Dim, &format!("{DEFAULT_PATH}:"));
@@ -37,12 +38,21 @@ pub(super) fn plan(plan: &Plan, goal: &Goal, remotes: &[Remote]) -> String {
     for ((_, action), hosts) in hosts_by_step {
         sheet.with_margin(INDENT, Tone::Plain, &format!("{action} on {}", hosts.join(", ")));
     }
+    for listed in plan.additions.iter().map(|nth| &plan.members[*nth].listed) {
+        let text = format!(
+            "add the {} {} to the cluster, and to the list in each member's file",
+            listed.role, listed.name
+        );
+        sheet.with_margin(INDENT, Tone::Plain, &text);
+    }
     if matches!(goal, Goal::Keepalived(_)) && !plan.is_configured {
         let rehearse = "rehearse keepalived's configuration, while keepalived goes on serving";
         sheet.with_margin(INDENT, Tone::Plain, rehearse);
     }
     sheet.gap();
-    warnings(plan, remotes).for_each(|warning| sheet.line(Tone::Warning, &warning));
+    for warning in kept_versions(remotes).chain(warnings(plan, goal, hosts)) {
+        sheet.line(Tone::Warning, &warning);
+    }
     sheet.text
 }
 
@@ -59,19 +69,16 @@ fn action(step: Step, member: &PlannedMember, remote: &Remote) -> String {
         Step::OpenFirewall(firewall) => {
             format!("open port {} in {}", member.port(), firewall.name())
         }
+        Step::LiftSandbox => format!("lift the unit's sandbox with {DROP_IN}"),
         Step::WriteSecret => "write the secret".to_owned(),
-        Step::WriteFile => format!("write {}", member.file_path()),
-        Step::Start => format!("enable and start {}", member.unit_name()),
+        Step::WriteFile => format!("write {}", member.unit.file_path()),
+        Step::Start => format!("enable and start {}", member.unit.name()),
     }
 }
 
-fn warnings(plan: &Plan, remotes: &[Remote]) -> impl Iterator<Item = String> {
-    let kept = remotes.iter().filter(|remote| remote.has_other_version()).map(|remote| {
+fn kept_versions(remotes: &[Remote]) -> impl Iterator<Item = String> {
+    remotes.iter().filter(|remote| remote.has_other_version()).map(|remote| {
         let version = remote.version.as_deref().unwrap_or_default();
-        format!("{} keeps its {version}; setup upgrades nothing.", remote.destination)
-    });
-    let is_plain_pair = plan.members.len() == 2 && !plan.has_arbiter;
-    let pair = "A pair does not survive its holder's death without --witness or an arbiter; see \
-                pair.md in the manual.";
-    kept.chain(is_plain_pair.then(|| pair.to_owned()))
+        format!("{} keeps its {version}, until you run `leasehold upgrade`.", remote.destination)
+    })
 }

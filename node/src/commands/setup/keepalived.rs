@@ -9,7 +9,7 @@ use anyhow::ensure;
 use leasehold_daemon::director::processes_named;
 use leasehold_model::{Config, Role};
 use leasehold_node_config::keepalived::{self, Included, Includes, Source};
-use leasehold_node_core::setup::{Host, names};
+use leasehold_node_core::setup::{Host, names, short_name};
 use serde::{Deserialize, Serialize};
 
 use super::agent::Request;
@@ -27,6 +27,8 @@ pub(super) struct Recording {
     /// By the including file, and then by the pattern.
     includes: BTreeMap<String, BTreeMap<String, Result<Included, String>>>,
     users: BTreeSet<String>,
+    /// What the running keepalived compares `@id` with.
+    config_id: Option<String>,
 }
 
 pub(super) fn import(remotes: &mut [Remote], hosts: &[Host]) -> anyhow::Result<Config> {
@@ -73,13 +75,22 @@ impl Includes for Replay {
     fn has_user(&self, name: &str) -> bool {
         self.0.values().any(|host| host.users.contains(name))
     }
+
+    fn config_id(&self, director: &str) -> Option<&str> {
+        self.0.get(director)?.config_id.as_deref()
+    }
 }
 
 /// Reads this host's files as `director`. `None` if it has none.
 pub(super) fn record(director: &str) -> anyhow::Result<Option<Recording>> {
-    let mut command_lines = processes_named("keepalived")
+    let command_lines = processes_named("keepalived")
         .filter_map(|pid| std::fs::read_to_string(format!("/proc/{pid}/cmdline")).ok());
-    let given = command_lines.find_map(|line| file_option(&line));
+    let command_lines = Vec::from_iter(command_lines);
+    let find = |letter, name| command_lines.iter().find_map(|line| option(line, letter, name));
+    let hostname = nix::sys::utsname::uname()?.nodename().to_string_lossy().into_owned();
+    let default_id = (!command_lines.is_empty()).then(|| short_name(&hostname).to_owned());
+    let config_id = find('i', "--config-id").or(default_id);
+    let given = find('f', "--use-file");
     let Some(path) =
         given.or_else(|| Path::new(DEFAULT_PATH).exists().then(|| DEFAULT_PATH.into()))
     else {
@@ -87,20 +98,24 @@ pub(super) fn record(director: &str) -> anyhow::Result<Option<Recording>> {
     };
     let text = config::read(Path::new(&path))?;
     let recorder = Recorder::default();
-    drop(keepalived::to_config(
-        &[Source { node: Some(director), file: &path, text: &text }],
-        &recorder,
-    ));
-    Ok(Some(Recording { path, text, ..recorder.0.into_inner() }))
+    let node = Some(config_id.as_deref().unwrap_or(director));
+    drop(keepalived::to_config(&[Source { node, file: &path, text: &text }], &recorder));
+    Ok(Some(Recording { path, text, config_id, ..recorder.0.into_inner() }))
 }
 
-/// The value of `-f` or `--use-file` in a command line of `/proc`.
-fn file_option(command_line: &str) -> Option<String> {
+/// The value of one of keepalived's options, in a command line of `/proc`.
+fn option(command_line: &str, letter: char, name: &str) -> Option<String> {
+    /// The short options that take the rest of their word as a value.
+    const WITH_VALUE: &str = "bcefgimprsuSMT";
     let mut words = command_line.split('\0');
-    let option =
-        words.find_map(|word| word.strip_prefix("--use-file").or(word.strip_prefix("-f")))?;
-    let value = if option.is_empty() { words.next()? } else { option.trim_start_matches('=') };
-    Some(value.to_owned())
+    let rest = words.find_map(|word| match word.strip_prefix("--") {
+        Some(_) => word.strip_prefix(name).map(|rest| rest.trim_start_matches('=')),
+        None => word
+            .strip_prefix('-')?
+            .trim_start_matches(|c| !WITH_VALUE.contains(c))
+            .strip_prefix(letter),
+    })?;
+    Some(if rest.is_empty() { words.next()? } else { rest }.to_owned())
 }
 
 #[derive(Default)]
@@ -128,10 +143,12 @@ mod tests {
 
     #[test]
     fn the_running_keepalived_may_name_another_file() {
-        for options in ["-f\0/k.conf", "-f/k.conf", "--use-file\0/k.conf", "--use-file=/k.conf"] {
-            let line = format!("keepalived\0--dont-fork\0{options}\0");
-            assert_eq!(file_option(&line).as_deref(), Some("/k.conf"), "{options}");
+        let file = |line: &str| option(line, 'f', "--use-file");
+        for options in ["-f\0/k.conf", "-nlf/k.conf", "--use-file\0/k.conf", "--use-file=/k.conf"] {
+            let line = format!("keepalived\0--dont-fork\0-ifirst\0{options}\0");
+            assert_eq!(file(&line).as_deref(), Some("/k.conf"), "{options}");
+            assert_eq!(option(&line, 'i', "--config-id").as_deref(), Some("first"));
         }
-        assert_eq!(file_option("keepalived\0--dont-fork\0"), None);
+        assert_eq!(file("keepalived\0--dont-fork\0"), None);
     }
 }

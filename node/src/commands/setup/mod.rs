@@ -1,53 +1,52 @@
-//! `setup`: makes a cluster of bare hosts, over ssh.
+//! `setup`, [`upgrade`] and [`uninstall`]: the commands that work on whole hosts, over ssh.
 //!
-//! It logs in to each host once ([`shell`]), and starts an [`agent`] there. The agents survey the hosts,
-//! [`leasehold_node_core::setup`] makes the plan, and [`checks`] tries the ports and the VIPs. Only
-//! then do the [`steps`] change anything.
+//! Each logs in to each host once ([`shell`]), and starts an [`agent`] there. The agents survey the
+//! hosts, and [`leasehold_node_core::setup`] makes the plan. For `setup`, [`checks`] then tries the
+//! ports and the VIPs. Only after that do the [`steps`] change anything.
 
 pub(crate) mod agent;
+mod backup;
 mod checks;
 mod describe;
+mod hosts;
 mod keepalived;
 mod package;
 mod remote;
 mod shell;
 mod ssh;
 mod steps;
+pub(crate) mod uninstall;
+pub(crate) mod upgrade;
 
-use std::path::Path;
-
-use anyhow::{anyhow, bail, ensure};
-use leasehold_daemon::member::cluster_file::ClusterFile;
-use leasehold_daemon::member::refused_file::RefusedFile;
+use anyhow::{anyhow, ensure};
 use leasehold_daemon::support::out;
-use leasehold_model::Role;
-use leasehold_node_core::setup::{Choices, Goal, Host, HostFacts, Installation, names, plan};
+use leasehold_model::TrackEndpoint;
+use leasehold_node_core::setup::{Choices, Goal, Host, names, plan};
 use leasehold_raft::identity::check_name;
 
-use super::config;
-use crate::args::{NamedHost, Setup};
+use crate::args::Setup;
 use crate::support::interrupt;
 use crate::support::question::{ask_yes, can_ask};
-use agent::Request;
+use agent::Purpose;
+use hosts::WantedHosts;
 use package::Package;
-use remote::{Remote, on_all};
+use remote::Remotes;
 
 const RUN_AGAIN: &str = "run the same command again to finish";
-
-type WantedHost = (NamedHost, Role);
+const DRY_RUN: &str = "This was a dry run, and nothing was changed.";
 
 pub(crate) fn setup(args: &Setup) -> anyhow::Result<()> {
-    let packages = args.package.iter().map(|path| Package::new(path));
-    let packages: Vec<Package> = packages.collect::<anyhow::Result<_>>()?;
-    let (file, wanted) = read_arguments(args)?;
-    let destinations = Vec::from_iter(wanted.iter().map(|(host, _)| host.destination.as_str()));
-    out::note(&format!("checking {}", destinations.join(", ")));
-    // One host at a time, since ssh and sudo may ask questions.
-    let remotes = destinations.iter().map(|destination| Remote::log_in(destination));
-    let mut remotes: Vec<Remote> = remotes.collect::<anyhow::Result<_>>()?;
-    on_all(&mut remotes, |_, remote| remote.start_agent(&packages))?;
-    let hosts = survey(&mut remotes, &wanted, file.as_deref(), !args.vip.is_empty())?;
-    let goal = match file {
+    let packages = Package::all(&args.package)?;
+    let wanted = WantedHosts::read(&args.hosts, &args.witness)?;
+    check_arguments(args, &wanted)?;
+    let mut remotes = Remotes::log_in(&wanted, "")?;
+    let purpose =
+        Purpose::Setup { file: wanted.file.clone(), listens_for_adverts: !args.vip.is_empty() };
+    let hosts = remotes.survey(&wanted, &packages, &purpose)?;
+    if wanted.file.is_none() {
+        check_names(&hosts)?;
+    }
+    let goal = match wanted.file {
         Some(text) => Goal::File(text),
         None if args.from_keepalived => {
             Goal::Keepalived(keepalived::import(&mut remotes, &hosts)?.into())
@@ -58,92 +57,65 @@ pub(crate) fn setup(args: &Setup) -> anyhow::Result<()> {
     checks::run(&mut remotes, &hosts, &goal, &mut plan, args.open_firewall)?;
 
     let will_rehearse = args.from_keepalived && !plan.is_configured;
-    if will_rehearse || plan.members.iter().any(|member| !member.steps.is_empty()) {
-        out::data(&describe::plan(&plan, &goal, &remotes))?;
+    if will_rehearse || !plan.changes_nothing() {
+        out::data(&describe::plan(&plan, &goal, &hosts, &remotes))?;
         if args.dry_run {
-            return out::data("This was a dry run, and nothing was changed.");
+            return out::data(DRY_RUN);
         }
-        ensure!(
-            args.yes || can_ask(),
-            "nothing was changed; to set this up from a script, add --yes"
-        );
-        if !args.yes {
-            ask_yes("Set this up?")?;
-        }
+        ask_unless(args.yes, "Set this up?")?;
     } else {
         out::data("nothing changed: these hosts are set up already")?;
     }
     let timeout = args.timeout;
     interrupt::advise_during(RUN_AGAIN, move || {
-        steps::take(&mut remotes, &plan).map_err(|why| anyhow!("{why:#}; then {RUN_AGAIN}"))?;
+        steps::take(&mut remotes, &plan, timeout).map_err(advise_to_run_again)?;
         steps::finish(&mut remotes, &plan, &goal, timeout)
     })
 }
 
-/// The text of the finished cluster file, if one is given, and the hosts with their roles.
-fn read_arguments(args: &Setup) -> anyhow::Result<(Option<String>, Vec<WantedHost>)> {
-    let (files, directors): (Vec<_>, Vec<_>) =
-        args.hosts.iter().cloned().partition(|host| host.destination.ends_with(".toml"));
-    let witnesses = args.witness.iter().map(|host| (host.clone(), Role::Witness));
-    let mut hosts =
-        Vec::from_iter(directors.into_iter().map(|h| (h, Role::Director)).chain(witnesses));
-    let path = match &files[..] {
-        [] if args.vip.is_empty() && !args.from_keepalived => {
-            bail!(
-                "say what to serve: add --vip ADDRESS or --from-keepalived, or give a cluster file"
-            )
-        }
-        [] => return Ok((None, hosts)),
-        [file] => Path::new(&file.destination),
-        _ => bail!("give only one cluster file"),
-    };
-    let is_named = hosts.iter().any(|(host, _)| host.name.is_some());
+fn ask_unless(has_agreed: bool, question: &str) -> anyhow::Result<()> {
+    ensure!(has_agreed || can_ask(), "nothing was changed; to do this from a script, add --yes");
+    if has_agreed { Ok(()) } else { ask_yes(question) }
+}
+
+#[expect(clippy::needless_pass_by_value, reason = "it is given to `map_err`")]
+fn advise_to_run_again(why: anyhow::Error) -> anyhow::Error {
+    anyhow!("{why:#}; then {RUN_AGAIN}")
+}
+
+fn check_arguments(args: &Setup, wanted: &WantedHosts) -> anyhow::Result<()> {
+    let is_named = wanted.hosts.iter().any(|(host, _)| host.name.is_some());
+    let has_choices = is_named || choices(args) != Choices::default();
     ensure!(
-        args.vip.is_empty()
-            && !args.from_keepalived
-            && !is_named
-            && choices(args) == Choices::default(),
-        "{} describes the whole cluster; put names, VIPs and other settings into it",
-        path.display()
+        wanted.file.is_none() || (args.vip.is_empty() && !args.from_keepalived && !has_choices),
+        "the cluster file describes the whole cluster; put names, VIPs and other settings into it"
     );
-    let text = config::read(path)?;
-    let checked = ClusterFile::parse(path, &text).and_then(|file| file.config().map(|_| file));
-    let file = checked.map_err(RefusedFile::reveal)?;
-    if hosts.is_empty() {
-        hosts.extend(file.members.iter().map(|member| {
-            (NamedHost { name: None, destination: ssh::destination_of(member) }, member.role)
-        }));
-    }
-    Ok((Some(text), hosts))
+    let endpoint = args.track.as_deref().map(TrackEndpoint::new);
+    let tracked = endpoint.and_then(|own| Some(own.check(&own.url).ok()?.0.ip()));
+    ensure!(
+        args.vip.iter().all(|vip| Some(vip.address) != tracked),
+        "a director that lacks the VIP could never pass that check; give --track the service's own \
+         address, such as 127.0.0.1"
+    );
+    Ok(())
 }
 
 fn choices(args: &Setup) -> Choices {
-    let Setup { interface, network, port, vrid, timing, .. } = args;
-    let interface = interface.clone();
-    let timing = timing.clone();
-    Choices { interface, network: *network, port: *port, vrid: *vrid, timing }
+    Choices {
+        interface: args.interface.clone(),
+        network: args.network,
+        port: args.port,
+        vrid: args.vrid,
+        timing: args.timing.clone(),
+        track: args.track.clone(),
+    }
 }
 
-fn survey(
-    remotes: &mut [Remote],
-    wanted: &[WantedHost],
-    file: Option<&str>,
-    listens_for_adverts: bool,
-) -> anyhow::Result<Vec<Host>> {
-    let request = Request::Survey { file: file.map(str::to_owned), listens_for_adverts };
-    let hosts = on_all(remotes, |nth, remote| {
-        let mut facts: HostFacts = remote.call(&request)?;
-        facts.ssh_address = remote.shell.ssh_address.parse().ok();
-        if remote.version.is_none() {
-            facts.installation = Installation::Missing;
-        }
-        let (NamedHost { name, destination }, role) = wanted[nth].clone();
-        Ok(Host { destination, name, role, facts })
-    })?;
-    for (host, name) in hosts.iter().zip(names(&hosts)).filter(|_| file.is_none()) {
+fn check_names(hosts: &[Host]) -> anyhow::Result<()> {
+    for (host, name) in hosts.iter().zip(names(hosts)) {
         let destination = &host.destination;
         check_name(&name)
             .map_err(|why| anyhow!("{why}; choose a name, as in ds1={destination}"))?;
     }
-    Ok(hosts)
+    Ok(())
 }

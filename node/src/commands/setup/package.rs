@@ -40,7 +40,7 @@ impl Format {
             Self::Deb => "dpkg-deb -x package . && usr/bin/leasehold --version",
             Self::Archive => "tar -xzf package && usr/bin/leasehold --version",
             Self::Rpm => {
-                "rpm -qlp package | grep -qx /usr/bin/leasehold && rpm -U --test package && \
+                "rpm -qlp package | grep -qx /usr/bin/leasehold && rpm -U --replacepkgs --oldpackage --test package && \
                  { rpm2cpio package | cpio -id || true; }"
             }
         }
@@ -48,7 +48,11 @@ impl Format {
 }
 
 impl Package {
-    pub(super) fn new(path: &Path) -> anyhow::Result<Self> {
+    pub(super) fn all(paths: &[PathBuf]) -> anyhow::Result<Vec<Self>> {
+        paths.iter().map(|path| Self::new(path)).collect()
+    }
+
+    fn new(path: &Path) -> anyhow::Result<Self> {
         let name = path.display().to_string();
         let formats = [(".deb", Format::Deb), (".rpm", Format::Rpm), (".tar.gz", Format::Archive)];
         let found = formats.into_iter().find(|(suffix, _)| name.ends_with(suffix));
@@ -64,13 +68,28 @@ impl Package {
     }
 
     /// `programs` are the paths of the host's installers, one on each line.
-    pub(super) fn choose<'a>(all: &'a [Self], machine: &str, programs: &str) -> Option<&'a Self> {
-        let suits = |package: &&Self| {
+    pub(super) fn choose<'a>(
+        all: &'a [Self],
+        machine: &str,
+        programs: &str,
+    ) -> Result<&'a Self, String> {
+        let is_for_processor = |package: &&Self| {
             let mut others = PROCESSORS.iter().filter(|(name, _)| *name != machine);
-            programs.lines().any(|path| path.ends_with(package.format.program()))
-                && !others.any(|(_, words)| words.iter().any(|word| package.name().contains(word)))
+            !others.any(|(_, words)| words.iter().any(|word| package.name().contains(word)))
         };
-        all.iter().filter(suits).min_by_key(|package| package.format)
+        let lacks_program =
+            |package: &Self| !programs.lines().any(|path| path.ends_with(package.format.program()));
+        let best =
+            all.iter().filter(is_for_processor).min_by_key(|own| (lacks_program(own), own.format));
+        match best {
+            None => Err(format!("no package suits this {machine} host; add one with --package")),
+            Some(package) if lacks_program(package) => Err(format!(
+                "{} needs {}, which this host lacks; install that, or add another package with --package",
+                package.name(),
+                package.format.program()
+            )),
+            Some(package) => Ok(package),
+        }
     }
 }
 
@@ -91,6 +110,6 @@ mod tests {
         assert_eq!(choose("x86_64", "/bin/dpkg\n/bin/rpm\n/bin/tar").unwrap(), "l_amd64.deb");
         assert_eq!(choose("x86_64", "/bin/rpm\n/bin/tar").unwrap(), "l.x86_64.rpm");
         assert_eq!(choose("aarch64", "/bin/dpkg\n/bin/tar").unwrap(), "l-arm64.tar.gz");
-        assert_eq!(choose("x86_64", "/bin/tar"), None);
+        assert!(choose("aarch64", "/bin/dpkg").unwrap_err().contains("needs tar"));
     }
 }

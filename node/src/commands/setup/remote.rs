@@ -1,14 +1,23 @@
 //! The hosts of a run. Each runs this version of Leasehold as its [agent](super::agent): the installed
 //! binary, or else a copy in a directory that goes when the login ends.
 
+use std::ops::{Deref, DerefMut};
 use std::path::Path;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
+use leasehold_daemon::support::out::{self, StatusLine};
+use leasehold_daemon::support::status::decode;
+use leasehold_node_core::observability::status::Status;
+use leasehold_node_core::setup::{Host, HostFacts, Installation, Unit};
 use serde::de::DeserializeOwned;
 
-use super::agent::Request;
+use super::agent::{Purpose, Request};
+use super::hosts::WantedHosts;
 use super::package::Package;
 use super::shell::Shell;
+use crate::args::NamedHost;
+use crate::commands::wait::POLL_INTERVAL;
 
 const VERSION: &str = concat!("leasehold ", env!("CARGO_PKG_VERSION"));
 
@@ -31,37 +40,103 @@ pub(super) struct Remote {
     pub(super) package: Option<Package>,
 }
 
-impl Remote {
-    pub(super) fn log_in(destination: &str) -> anyhow::Result<Self> {
-        let shell = Shell::open(destination).with_context(|| destination.to_owned())?;
-        Ok(Self { destination: destination.to_owned(), shell, version: None, package: None })
+pub(super) struct Remotes(Vec<Remote>);
+
+impl Remotes {
+    /// One host at a time, since ssh and sudo may ask questions. `remedy` follows the error of a login.
+    pub(super) fn log_in(wanted: &WantedHosts, remedy: &str) -> anyhow::Result<Self> {
+        let destinations =
+            Vec::from_iter(wanted.hosts.iter().map(|(host, _)| host.destination.clone()));
+        out::note(&format!("checking {}", destinations.join(", ")));
+        let mut remotes = Self(Vec::new());
+        for destination in destinations {
+            let shell = Shell::open(&destination, remedy).with_context(|| destination.clone())?;
+            remotes.0.push(Remote { destination, shell, version: None, package: None });
+        }
+        Ok(remotes)
     }
 
+    pub(super) fn survey(
+        &mut self,
+        wanted: &WantedHosts,
+        packages: &[Package],
+        purpose: &Purpose,
+    ) -> anyhow::Result<Vec<Host>> {
+        on_all(self, |_, remote| remote.start_agent(packages, purpose))?;
+        on_all(self, |nth, remote| {
+            let package = remote.package.as_ref().map(|package| package.format);
+            let mut facts: HostFacts =
+                remote.call(&Request::Survey { purpose: purpose.clone(), package })?;
+            facts.ssh_address = remote.shell.ssh_address.parse().ok();
+            if remote.version.is_none() {
+                facts.installation = Installation::Missing;
+            }
+            let (NamedHost { name, destination }, role) = wanted.hosts[nth].clone();
+            Ok(Host { destination, name, role, facts })
+        })
+    }
+}
+
+impl Deref for Remotes {
+    type Target = [Remote];
+
+    fn deref(&self) -> &[Remote] {
+        &self.0
+    }
+}
+
+impl DerefMut for Remotes {
+    fn deref_mut(&mut self) -> &mut [Remote] {
+        &mut self.0
+    }
+}
+
+impl Drop for Remotes {
+    /// All at once, because an ssh whose connection others share ends only after them.
+    fn drop(&mut self) {
+        std::thread::scope(|scope| {
+            for remote in self.0.drain(..) {
+                scope.spawn(move || drop(remote));
+            }
+        });
+    }
+}
+
+impl Remote {
     pub(super) fn has_other_version(&self) -> bool {
         self.version.as_ref().is_some_and(|version| version != VERSION)
     }
 
-    pub(super) fn start_agent(&mut self, packages: &[Package]) -> anyhow::Result<()> {
-        let version = self.shell.run(INSTALLED_VERSION);
-        let version = version.map_err(|why| anyhow!("{why}; install Leasehold there again"))?;
+    fn start_agent(&mut self, packages: &[Package], purpose: &Purpose) -> anyhow::Result<()> {
+        let version = match (self.shell.run(INSTALLED_VERSION), purpose) {
+            (Err(why), Purpose::Setup { .. }) => bail!("{why}; install Leasehold there again"),
+            (version, _) => version.unwrap_or_default(),
+        };
         self.version = Some(version).filter(|version| !version.is_empty());
+        // An upgrade compares the host's files with those that it has brought.
+        let is_upgrade = matches!(purpose, Purpose::Upgrade);
         let program = match self.version.as_deref() {
-            Some(VERSION) => "/usr/bin/leasehold",
-            Some(_) | None => self.bring_agent(packages)?,
+            Some(VERSION) if !is_upgrade => "/usr/bin/leasehold",
+            Some(_) | None => self.bring_agent(packages, is_upgrade)?,
         };
         // The agent's requests must never reach the shell.
         self.shell.ask(&format!("{program} setup-agent; exit")).map(drop)
     }
 
     /// Returns the agent's path in the work directory.
-    fn bring_agent(&mut self, packages: &[Package]) -> anyhow::Result<&'static str> {
+    fn bring_agent(
+        &mut self,
+        packages: &[Package],
+        is_upgrade: bool,
+    ) -> anyhow::Result<&'static str> {
         self.shell.run(ENTER_WORK_DIRECTORY)?;
         let machine = self.shell.run("uname -m")?;
-        if !packages.is_empty() {
-            let package = Package::choose(packages, &machine, &self.shell.run(INSTALLERS)?);
-            let Some(package) = package else {
-                bail!("no package suits this {machine} host; add one with --package");
-            };
+        let package = match Package::choose(packages, &machine, &self.shell.run(INSTALLERS)?) {
+            // The plan of an upgrade says which hosts need a package.
+            Err(why) if !packages.is_empty() && !is_upgrade => bail!(why),
+            chosen => chosen.ok(),
+        };
+        if let Some(package) = package {
             self.shell.upload(&package.path, "package")?;
             self.shell.run(package.format.check()).map_err(|why| {
                 anyhow!(
@@ -92,13 +167,46 @@ impl Remote {
     ) -> anyhow::Result<(T, String)> {
         let answer = self.shell.ask(&serde_json::to_string(request)?)?;
         // The parser's message could quote a secret.
-        let result: Result<T, String> = serde_json::from_str(&answer.text)
-            .map_err(|_| anyhow!("the host has another build of {VERSION}; run setup there"))?;
+        let result: Result<T, String> = serde_json::from_str(&answer.text).map_err(|_| {
+            anyhow!("the host has another build of {VERSION}; run the command there")
+        })?;
         Ok((result.map_err(|why| anyhow!(why))?, answer.output))
     }
 
     pub(super) fn call<T: DeserializeOwned>(&mut self, request: &Request) -> anyhow::Result<T> {
         self.call_with_output(request).map(|(result, _)| result)
+    }
+
+    pub(super) fn status(&mut self, unit: &Unit) -> anyhow::Result<Status> {
+        decode(&self.call::<String>(&Request::Status(unit.clone()))?)
+    }
+
+    /// Repeats a request that names an obstacle. Returns the obstacle that is left after `timeout`.
+    pub(super) fn wait(
+        &mut self,
+        request: &Request,
+        timeout: Duration,
+    ) -> anyhow::Result<Option<String>> {
+        let begun = Instant::now();
+        let mut line = StatusLine::default();
+        loop {
+            let obstacle: Option<String> = self.call(request)?;
+            if obstacle.is_none() || begun.elapsed() >= timeout {
+                return Ok(obstacle);
+            }
+            if out::is_stderr_terminal() {
+                line.show(&format!("waiting for the cluster ({} s)", begun.elapsed().as_secs()));
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Runs `work`, whose error gets the host's name.
+    pub(super) fn named<T>(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        work(self).map_err(|why| anyhow!("{}: {why:#}", self.destination))
     }
 }
 
@@ -110,12 +218,23 @@ pub(super) fn on_all<T: Send>(
     std::thread::scope(|scope| {
         let threads = Vec::from_iter(remotes.iter_mut().enumerate().map(|(nth, remote)| {
             let work = &work;
-            scope.spawn(move || work(nth, remote).map_err(|why| on_host(remote, &why)))
+            scope.spawn(move || remote.named(|remote| work(nth, remote)))
         }));
         threads.into_iter().map(|thread| thread.join().expect("a panic ends the process")).collect()
     })
 }
 
-pub(super) fn on_host(remote: &Remote, why: &anyhow::Error) -> anyhow::Error {
-    anyhow!("{}: {why:#}", remote.destination)
+/// Says what is `doing` on which hosts, and sends each its requests. Does nothing if no host has any.
+pub(super) fn send_all(
+    remotes: &mut [Remote],
+    doing: &str,
+    requests: impl Fn(usize, &Remote) -> Vec<Request>,
+) -> anyhow::Result<()> {
+    let all = Vec::from_iter(remotes.iter().enumerate().map(|(nth, remote)| requests(nth, remote)));
+    let busy = remotes.iter().zip(&all).filter(|(_, own)| !own.is_empty());
+    let names = Vec::from_iter(busy.map(|(remote, _)| remote.destination.as_str()));
+    if !names.is_empty() {
+        out::note(&format!("{doing} on {}", names.join(", ")));
+    }
+    on_all(remotes, |nth, remote| all[nth].iter().try_for_each(|own| remote.call(own))).map(drop)
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Stdio};
 
 use anyhow::{Context, anyhow, bail, ensure};
+use leasehold_daemon::support::out;
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 
 use super::ssh;
@@ -14,6 +15,9 @@ use crate::support::question::can_ask;
 
 /// Begins each line that answers this program. Other lines are the output of commands.
 pub(super) const MARK: &str = "@leasehold-setup ";
+
+/// Begins sudo's prompt, which ends with the user whose password it wants.
+const PASSWORD_OF: &str = "password of ";
 
 pub(super) struct Shell {
     /// Declared first, so that it closes first: the shell then ends, and cleans up.
@@ -24,6 +28,8 @@ pub(super) struct Shell {
     _process: Awaited,
     /// The address at which ssh has reached the host.
     pub(super) ssh_address: String,
+    /// The host is the one that this command runs on.
+    pub(super) is_local: bool,
 }
 
 struct Awaited(Child);
@@ -41,9 +47,11 @@ pub(super) struct Answer {
 }
 
 impl Shell {
-    pub(super) fn open(destination: &str) -> anyhow::Result<Self> {
+    /// `other_remedy` follows the remedy for a failed login.
+    pub(super) fn open(destination: &str, other_remedy: &str) -> anyhow::Result<Self> {
         let log = tempfile::NamedTempFile::new()?;
-        let mut command = ssh::Settings::of(destination)?.shell_command(destination, log.path());
+        let settings = ssh::Settings::of(destination)?;
+        let mut command = settings.shell_command(destination, log.path());
         let mut process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         let (input, output) =
             process.stdin.take().zip(process.stdout.take()).context("no pipes")?;
@@ -53,11 +61,17 @@ impl Shell {
             log: log.reopen()?,
             _process: Awaited(process),
             ssh_address: String::new(),
+            is_local: settings.is_this_host(),
         };
         let hello = format!("exec 2>&1; set -- $SSH_CONNECTION; echo; echo \"{MARK}$(id -u) $3\"");
-        let hello = shell
-            .ask(&hello)
-            .map_err(|why| anyhow!("{why}; make `ssh {destination}` work from here"))?;
+        let remedy = match std::env::var_os("SUDO_USER") {
+            Some(_) => {
+                "under sudo, ssh has root's keys, so try the command without sudo".to_owned()
+            }
+            None => format!("make `ssh {destination}` work from here"),
+        };
+        let hello = shell.ask(&hello).map_err(|why| anyhow!("{why}; {remedy}{other_remedy}"))?;
+        shell.read_log().iter().for_each(|warning| out::note(warning));
         let (user, address) = hello.text.split_once(' ').unwrap_or((&hello.text, ""));
         address.clone_into(&mut shell.ssh_address);
         if user != "0" {
@@ -71,13 +85,14 @@ impl Shell {
 
     fn become_root(&mut self, destination: &str) -> anyhow::Result<()> {
         let sudo = format!(
-            "exec sudo -S -p '\n{MARK}password\n' sh -c 'echo; echo \"{MARK}root\"; exec sh'"
+            "exec sudo -S -p '\n{MARK}{PASSWORD_OF}%p\n' sh -c 'echo; echo \"{MARK}root\"; exec sh'"
         );
         let mut answer = self.ask(&sudo)?;
         // sudo limits the tries.
-        while answer.text == "password" {
+        while let Some(user) = answer.text.strip_prefix(PASSWORD_OF) {
             ensure!(can_ask(), "sudo wants a password, and there is no terminal to ask on");
-            answer = self.ask(&read_password(&format!("sudo's password on {destination}: "))?)?;
+            answer = self
+                .ask(&read_password(&format!("sudo's password for {user} on {destination}: "))?)?;
         }
         Ok(())
     }
@@ -124,12 +139,24 @@ impl Shell {
             }
             output += &(line + "\n");
         }
-        let mut log = String::new();
-        drop(self.log.read_to_string(&mut log));
-        let errors = log.lines().filter(|line| !line.starts_with("Warning: Permanently added"));
-        let why = last_line(&output).or_else(|| errors.rev().find(|line| !line.trim().is_empty()));
+        let mut errors = self.read_log();
+        let last_error = errors.pop();
+        // These may say that a host's key has changed.
+        errors.iter().for_each(|line| out::note(line));
+        let why = last_line(&output).or(last_error.as_deref());
         let why = why.unwrap_or("the connection was closed").trim().trim_end_matches('.');
         bail!("{}", why.strip_prefix("leasehold: ").unwrap_or(why))
+    }
+
+    /// What ssh has said since the last call.
+    fn read_log(&mut self) -> Vec<String> {
+        let mut log = String::new();
+        drop(self.log.read_to_string(&mut log));
+        let lines = log.lines().map(str::trim).filter(|line| !line.is_empty());
+        lines
+            .filter(|line| !line.starts_with("Warning: Permanently added"))
+            .map(str::to_owned)
+            .collect()
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::net::ToSocketAddrs;
-use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -35,7 +34,7 @@ impl Settings {
     }
 
     /// A host often has no key for logging in to itself. Another port may lead to another machine.
-    fn is_this_host(&self) -> bool {
+    pub(super) fn is_this_host(&self) -> bool {
         let caller = User::from_uid(geteuid()).ok().flatten();
         caller.is_some_and(|caller| caller.uid.is_root() || caller.name == self.get("user"))
             && !self.has_proxy()
@@ -46,9 +45,10 @@ impl Settings {
     /// ssh writes its errors to `log`, and its questions to the terminal.
     pub(super) fn shell_command(&self, destination: &str, log: &Path) -> Command {
         if self.is_this_host() {
-            let mut shell = Command::new("sh");
-            // Like a remote shell, it gets no Ctrl-C, and so finishes the step that it has begun.
-            shell.process_group(0).env_remove("SSH_CONNECTION");
+            // Like a remote shell, it has no terminal. So it gets no Ctrl-C, and finishes the step that
+            // it has begun. In a mere process group, sudo-rs would stop as it sets the terminal up.
+            let mut shell = Command::new("setsid");
+            shell.arg("sh").env_remove("SSH_CONNECTION");
             return shell;
         }
         let mut ssh = Command::new("ssh");
@@ -56,7 +56,8 @@ impl Settings {
         // The operator's own limits stay. With a proxy, the first would also limit typing its password.
         let lacks_timeout = self.get("connecttimeout") == "none" && !self.has_proxy();
         ssh.args(lacks_timeout.then_some("-oConnectTimeout=10"));
-        ssh.args((self.get("serveraliveinterval") == "0").then_some("-oServerAliveInterval=5"));
+        // Three intervals also limit each step of the login, which somebody may have to approve.
+        ssh.args((self.get("serveraliveinterval") == "0").then_some("-oServerAliveInterval=20"));
         ssh.args(self.0.contains_key("remotecommand").then_some("-oRemoteCommand=none"));
         ssh.args(["--", destination, "sh"]);
         ssh

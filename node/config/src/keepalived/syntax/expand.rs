@@ -34,11 +34,12 @@ pub(super) fn expand(
     includes: &dyn Includes,
     report: &mut Report,
 ) -> Vec<Char> {
-    let Source { node: id, file, text } = *source;
+    let Source { node, file, text } = *source;
+    let id_of = |node| includes.config_id(node).unwrap_or(node);
     let definitions = BTreeMap::new();
     let mut expander = Expander {
-        id,
-        nodes,
+        id: node.map(id_of),
+        nodes: &nodes.iter().copied().map(id_of).collect(),
         includes,
         report,
         definitions,
@@ -56,7 +57,7 @@ pub(super) fn expand(
 }
 
 struct Expander<'a> {
-    /// The node's name, which `@id` conditions are compared with.
+    /// What `@id` conditions are compared with.
     id: Option<&'a str>,
     nodes: &'a BTreeSet<&'a str>,
     includes: &'a dyn Includes,

@@ -27,6 +27,11 @@ pub trait Includes {
     fn has_user(&self, _name: &str) -> bool {
         false
     }
+
+    /// What keepalived on that node compares `@id` with, if that is known. The default is the node's name.
+    fn config_id(&self, _node: &str) -> Option<&str> {
+        None
+    }
 }
 
 /// Refuses every include; for text that does not come from a file system.

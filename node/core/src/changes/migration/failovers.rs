@@ -67,6 +67,9 @@ pub(super) fn add_failovers(
             report.failovers.push(format!("if {} on {host}, {group} {outcome}", describe(&check)));
             leaves.insert(check, holder != Some(master));
         }
+        if stopping.is_empty() && leaves.keys().all(|(kind, _)| *kind == Kind::Interface) {
+            report.failovers.extend(untracked_service(&after.config, unit));
+        }
         if !stopping.is_empty() {
             report.objections.extend(lost_stop_script(after, unit, &host));
         }
@@ -106,6 +109,21 @@ pub(super) fn add_failovers(
     if unlisted > 0 {
         report.failovers.push(format!("groups whose failovers are not foretold: {unlisted}"));
     }
+}
+
+/// Some sites fail over by a job outside keepalived, which no rehearsal can see.
+fn untracked_service(config: &Config, unit: &Unit<'_>) -> Option<String> {
+    let index = config.vip_index();
+    let mut owners = config.virtual_servers.iter().flat_map(|server| index.of_server(server));
+    let is_balanced =
+        owners.any(|(_, owner)| unit.members.iter().any(|(name, _)| owner == Some(name)));
+    (!is_balanced).then(|| {
+        format!(
+            "{} tracks no service, so a dead service will not move it; if a cron job or a monitor \
+             stops keepalived to fail over, track the service instead",
+            unit.name
+        )
+    })
 }
 
 /// A failover by stopping keepalived ran `notify_stop`, which may be all that demotes the old master.

@@ -20,7 +20,7 @@ pub use rehearsal::{Inspection, Inspections, judge};
 pub(crate) use report::FAILED_SWITCH;
 pub(crate) use report::add_unserved;
 pub use report::{Phase, RehearsedGroup, Report, SWITCH_FAILED, WAY_BACK, condition};
-pub use scripts::{ScriptEffects, command_lines};
+pub use scripts::{ScriptEffects, command_lines, runs_scripts};
 pub use stopping::{KeepalivedUnit, Process, started_by_keepalived};
 pub use switch::{Keepalived, Step, is_disabling, next_step};
 pub use verification::{

@@ -9,9 +9,8 @@ use leasehold_raft_core::state::{RevisionView, State};
 use serde::{Deserialize, Serialize};
 
 use super::checks::command;
+use super::report::names;
 use super::{Inspections, ObjectionKind, Report};
-
-const LIFT_SANDBOX: &str = "the drop-in under \"The unit\" in installing.md";
 
 /// What a command line and the files that it runs appear to do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,7 +19,6 @@ pub struct ScriptEffects {
     pub stops_keepalived: bool,
     /// It then exits with a failure, so it also works as a check.
     pub fails_after_stopping: bool,
-    pub mounts: bool,
 }
 
 impl ScriptEffects {
@@ -29,7 +27,6 @@ impl ScriptEffects {
         Self {
             stops_keepalived: shell::stops_keepalived(text),
             fails_after_stopping: shell::fails_after_stopping(text),
-            mounts: shell::mounts(text),
         }
     }
 }
@@ -102,31 +99,35 @@ fn notify_scripts(config: &Config, director: &str) -> BTreeSet<(&'static str, St
     all
 }
 
-/// Lists the notify scripts, and objects to those that would lose their effect.
+/// Whether `director` would run any script, for a check or a notification.
+#[must_use]
+pub fn runs_scripts(config: &Config, director: &str) -> bool {
+    let servers = config.virtual_servers.iter();
+    !config.scripts.is_empty()
+        || !notify_scripts(config, director).is_empty()
+        || servers.flat_map(run_at_failure).next().is_some()
+}
+
+/// Lists the notify scripts. A rehearsal can't try them, so it objects if they would run in a sandbox.
 pub(super) fn add_notify_scripts(report: &mut Report, state: &State, inspections: &Inspections) {
     let mut hosts: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let mut sandboxed = BTreeSet::new();
     for (node, own) in inspections {
         let name = state.name_of(*node);
         for (setting, line) in notify_scripts(&state.config, &name) {
-            let effects = own.effects_of(&line);
-            let script = format!("{setting} `{line}`");
-            if effects.mounts && own.has_own_mounts {
-                report.objections.push(ObjectionKind::Sandbox.because(
-                    format!(
-                        "{script} changes mounts, which Leasehold's sandbox on {name} prevents"
-                    ),
-                    format!("add {LIFT_SANDBOX} there, and restart Leasehold"),
-                ));
-            }
-            hosts.entry(script).or_default().push(name.clone());
+            hosts.entry(format!("{setting} `{line}`")).or_default().push(name.clone());
+            sandboxed.extend(own.has_own_mounts.then_some(*node));
         }
     }
     let lines = hosts.iter().map(|(script, names)| format!("{script} on {}", names.join(" and ")));
     report.notify_scripts = lines.collect();
-    if !hosts.is_empty() {
-        report.differences.push(format!(
-            "notify scripts inherit the sandbox of Leasehold's unit: without {LIFT_SANDBOX}, they \
-             can't mount, load modules, or write to /usr, /boot, /home or /root"
-        ));
+    if !sandboxed.is_empty() {
+        let reason = format!(
+            "on {}, notify scripts would run in the sandbox of Leasehold's unit, where they can't \
+             mount, load modules, or write to /usr, /boot, /home or /root",
+            names(state, &sandboxed).join(" and ")
+        );
+        let remedy = "run `leasehold migrate lift-sandbox` there";
+        report.objections.push(ObjectionKind::Sandbox.because(reason, remedy));
     }
 }

@@ -87,20 +87,21 @@ impl Verifier {
 
 /// What does not affect clients yet, such as a service that `notify_stop` has ended on a backup.
 fn warning(director: &str, seen: &Observation) -> Option<String> {
-    let failed = seen
-        .conditions
-        .iter()
-        .find(|found| is_failed_check(found) || found.code == Code::NotifyFailed);
-    let mut all = Vec::from_iter(
-        failed
-            .map(|found| format!("on {director}, {:.300}; check the service there", found.reason)),
-    );
+    let first = |is_wanted: fn(&Condition) -> bool| {
+        let found = seen.conditions.iter().find(|found| is_wanted(found))?;
+        Some(format!("on {director}, {:.300}; check the service there", found.reason))
+    };
+    let mut all = Vec::from_iter(first(is_failed_notify).into_iter().chain(first(is_failed_check)));
     if let Masking::Failed(why) = &seen.masking {
         all.push(format!(
             "keepalived on {director} is not masked, so see that nothing starts it: {why}"
         ));
     }
     (!all.is_empty()).then(|| all.join("; "))
+}
+
+fn is_failed_notify(condition: &Condition) -> bool {
+    matches!(condition.code, Code::NotifyCannotStart | Code::NotifyFailed | Code::NotifyKilled)
 }
 
 fn is_failed_check(condition: &Condition) -> bool {
@@ -150,15 +151,9 @@ fn failure(state: &State, node: NodeId, seen: &Observation) -> Option<String> {
 }
 
 fn explains_closed_port(condition: &Condition) -> bool {
-    let others = [
-        Code::NotifyCannotStart,
-        Code::NotifyFailed,
-        Code::NotifyKilled,
-        Code::BindFailed,
-        Code::BalancingFailed,
-    ];
     (condition.code.has(Tag::Tracking) && condition.code != Code::NeverHolds)
-        || others.contains(&condition.code)
+        || is_failed_notify(condition)
+        || matches!(condition.code, Code::BindFailed | Code::BalancingFailed)
 }
 
 fn runs_master_script(config: &Config, director: &str) -> bool {

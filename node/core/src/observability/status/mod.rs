@@ -10,6 +10,7 @@
 mod holders;
 mod instances;
 mod objects;
+mod readiness;
 #[cfg(test)]
 mod tests;
 
@@ -26,6 +27,7 @@ pub use instances::{
     Adverts, Check, FailedCheck, ForeignMaster, Instance, Priority, RealServer, SorryServer,
     VirtualServer,
 };
+pub use readiness::Readiness;
 
 /// The cluster as one member sees it. The daemon gives its own `Servers`, which builds one virtual
 /// server at a time while it is written.

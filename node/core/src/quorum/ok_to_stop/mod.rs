@@ -206,7 +206,7 @@ impl Status {
             .find(|found| found.code.has(tag) && found.severity != Severity::Probation)
     }
 
-    fn conditions_for(
+    pub(crate) fn conditions_for(
         &self,
         member: &str,
         instance: &str,

@@ -1,5 +1,9 @@
 //! Plans for hosts in each state between bare and serving.
 
+mod additions;
+mod uninstall;
+mod upgrade;
+
 use leasehold_model::Role;
 
 use super::cluster_file::File;
@@ -12,7 +16,8 @@ const SECRET: SecretFacts = SecretFacts { fingerprint: 7, is_directors: true };
 fn address(interface: &str, text: &str) -> HostAddress {
     let (address, prefix) = text.split_once('/').unwrap();
     let (address, prefix) = (address.parse().unwrap(), prefix.parse().unwrap());
-    HostAddress { interface: interface.to_owned(), address, prefix, suits_member: true }
+    let interface = interface.to_owned();
+    HostAddress { interface, address, prefix, suits_member: true, is_dynamic: false }
 }
 
 /// ds1, ds2 and so on, with one interface in the VIP's network.
@@ -54,17 +59,18 @@ fn assert_refused<T: std::fmt::Debug>(result: Result<T, Refusal>, words: &str) {
 }
 
 fn unit<'a>(host: &'a mut Host, member: &PlannedMember) -> &'a mut UnitFacts {
-    match &member.instance {
-        None => &mut host.facts.director,
-        Some(name) => host.facts.witnesses.entry(name.clone()).or_default(),
+    match &member.unit {
+        Unit::Director => &mut host.facts.director,
+        Unit::Witness(name) => host.facts.witnesses.entry(name.clone()).or_default(),
     }
 }
 
 fn take(step: Step, host: &mut Host, member: &PlannedMember) {
-    let is_directors = member.instance.is_none();
+    let is_directors = member.unit == Unit::Director;
     match step {
         Step::Install => host.facts.installation = Installation::Complete,
         Step::OpenFirewall(_) => {}
+        Step::LiftSandbox => host.facts.is_sandbox_lifted = true,
         Step::WriteSecret => {
             unit(host, member).secret = Some(SecretFacts { is_directors, ..SECRET })
         }
@@ -76,13 +82,27 @@ fn take(step: Step, host: &mut Host, member: &PlannedMember) {
     }
 }
 
+fn membership(member: &PlannedMember, plan: &Plan, export: Export) -> Membership {
+    Membership {
+        cluster: "a".into(),
+        name: member.listed.name.clone(),
+        listen: member.listed.address.clone(),
+        config: Some(plan.config.clone()),
+        export: Some(export),
+        running: Some(RunningMember {
+            holds_vips: member.listed.name == "ds1",
+            ..Default::default()
+        }),
+    }
+}
+
 /// The hosts after a whole run.
 fn serving(mut hosts: Vec<Host>) -> Vec<Host> {
     let plan = usual(&hosts).unwrap();
     for (host, member) in hosts.iter_mut().zip(&plan.members) {
         ALL.into_iter().for_each(|step| take(step, host, member));
-        let (listen, config) = (member.listed.address.clone(), Some(plan.config.clone()));
-        unit(host, member).membership = Some(Membership { cluster: "a".into(), listen, config });
+        let export = Export { revision: 1, toml: plan.members[0].file.clone() };
+        unit(host, member).membership = Some(membership(member, &plan, export));
     }
     hosts
 }
@@ -92,7 +112,8 @@ fn three_bare_hosts_get_the_file_of_the_manual() {
     let plan = usual(&bare(3)).unwrap();
     let file = "[cluster.directors]\nds1 = \"192.0.2.1\"\nds2 = \"192.0.2.2\"\nds3 = \"192.0.2.3\"\n\n\
                 [instance.VI_1]\nvirtual_router_id = 100\ninterface = \"eth0\"\n\
-                virtual_ipaddress = [\"192.0.2.100/24\"]\ndirector.ds1.priority = 150\n";
+                virtual_ipaddress = [\"192.0.2.100/24\"]\ndirector.ds1.priority = 150\n\
+                director.ds2.priority = 100\ndirector.ds3.priority = 100\n";
     for member in &plan.members {
         assert_eq!((member.file.as_str(), &member.steps[..]), (file, &ALL[..]));
     }
@@ -109,7 +130,7 @@ fn after_any_step_the_next_plan_has_just_the_rest() {
         hosts[0].facts.vrids.extend((step == Step::Start).then_some(100));
         for (again, rest) in usual(&hosts).unwrap().members.iter().zip(&rest) {
             let of = |member: &PlannedMember| {
-                (member.steps.clone(), member.file.clone(), member.unit_name())
+                (member.steps.clone(), member.file.clone(), member.unit.clone())
             };
             assert_eq!(of(again), of(rest), "after {step:?} on host {nth}");
         }
@@ -119,7 +140,7 @@ fn after_any_step_the_next_plan_has_just_the_rest() {
 #[test]
 fn an_edited_cluster_is_recognised_and_a_reinstalled_host_gets_its_files() {
     let mut hosts = serving(bare(3));
-    let edited = hosts[0].facts.director.file.clone().unwrap() + "director.ds2.priority = 200\n";
+    let edited = hosts[0].facts.director.file.clone().unwrap() + "preempt = false\n";
     hosts[0].facts.director.file = Some(edited.clone());
     assert!(usual(&hosts).unwrap().members.iter().all(|member| member.steps.is_empty()));
     hosts[2] = bare(3).remove(2);
@@ -149,15 +170,18 @@ fn a_cluster_that_exists_is_never_changed() {
 
 #[test]
 fn a_host_of_another_cluster_is_refused() {
-    let words = "lb1.example is a member of another cluster, which has ds1, ds2, ds3";
-    let mut more = serving(bare(3));
-    assert_refused(usual(&more[..2]), words);
-    more.push(bare(4).remove(3));
-    assert_refused(usual(&more), words);
+    let words = "lb1.example is in a cluster with the director ds3 at 192.0.2.3:7400";
+    let mut all = serving(bare(3));
+    assert_refused(usual(&all[..2]), words);
+    all[2].role = Role::Witness;
+    assert_refused(usual(&all), words);
 
     let mut by_tokens = serving(bare(3));
     by_tokens[1].facts.director.file = None;
-    assert_refused(usual(&by_tokens), "lb2.example is a member of another cluster");
+    assert_refused(
+        usual(&by_tokens),
+        "lb2.example is in a cluster already, without a cluster file",
+    );
 
     let mut elsewhere = bare(3);
     elsewhere[1].facts.director.is_active = true;
@@ -165,7 +189,7 @@ fn a_host_of_another_cluster_is_refused() {
 
     let mut twins = serving(bare(3));
     twins[2].facts.director.membership.as_mut().unwrap().cluster = "b".into();
-    assert_refused(usual(&twins), "lb3.example has the data of another cluster");
+    assert_refused(usual(&twins), "lb3.example are in different clusters");
 
     let mut only_witness = pair_and_witness();
     only_witness[2] = serving(pair_and_witness()).remove(2);
@@ -176,7 +200,7 @@ fn a_host_of_another_cluster_is_refused() {
 fn a_witness_gets_only_the_members_and_may_serve_two_clusters_on_two_ports() {
     let mut hosts = pair_and_witness();
     let witness = usual(&hosts).unwrap().members.remove(2);
-    assert_eq!(witness.file_path(), "/etc/leasehold/ds1/cluster.toml");
+    assert_eq!(witness.unit.file_path(), "/etc/leasehold/ds1/cluster.toml");
     assert!(
         witness.file.ends_with("[cluster.witnesses]\nds3 = \"192.0.2.3\"\n"),
         "{}",
@@ -188,7 +212,7 @@ fn a_witness_gets_only_the_members_and_may_serve_two_clusters_on_two_ports() {
     assert_refused(usual(&hosts), "another cluster, on port 7400");
     let choices = Choices { port: Some(7401), ..Choices::default() };
     let second = plan(&goal("192.0.2.100"), &choices, &hosts).unwrap().members.remove(2);
-    assert_eq!(second.unit_name(), "leasehold-witness@ds1-2");
+    assert_eq!(second.unit.name(), "leasehold-witness@ds1-2");
 }
 
 #[test]
@@ -309,4 +333,59 @@ fn keepaliveds_vip_is_no_members_address_and_stays_out_of_the_file() {
     let plan = plan(&Goal::Keepalived(Box::new(config)), &Choices::default(), &hosts).unwrap();
     assert_eq!(plan.members[0].listed.address, "192.0.2.1:7400");
     assert!(File::parse("", &plan.members[0].file).unwrap().config.instances.is_empty());
+}
+
+#[test]
+fn an_interrupted_run_of_0_5_is_finished_with_its_own_file() {
+    let mut hosts = bare(3);
+    let text = usual(&hosts).unwrap().members.remove(0).file;
+    let earlier = String::from_iter(
+        text.split_inclusive('\n').filter(|it| !it.ends_with("priority = 100\n")),
+    );
+    hosts[1].facts.director.file = Some(earlier.clone());
+    assert_eq!(usual(&hosts).unwrap().members[0].file, earlier);
+}
+
+#[test]
+fn the_vip_follows_a_tracked_url() {
+    let url = "dns://127.0.0.1/ready.internal";
+    let choices = Choices { track: Some(url.to_owned()), ..Choices::default() };
+    let config = plan(&goal("192.0.2.100"), &choices, &bare(3)).unwrap().config;
+    assert!(config.instances["VI_1"].tracking_at("ds3").endpoints.contains_key("service"));
+    assert_eq!(config.endpoints["service"].url.reveal(), url);
+    assert_refused(plan(&goal("192.0.2.100"), &choices, &serving(bare(3))), "another --track");
+}
+
+#[test]
+fn imported_scripts_lift_the_directors_sandboxes() {
+    let text = usual(&bare(3)).unwrap().members.remove(0).file;
+    for (more, lifted) in [("", [false; 3]), ("notify = '/bin/tell'", [true, true, false])] {
+        let imported =
+            Goal::Keepalived(File::parse("", &format!("{text}{more}")).unwrap().config.into());
+        let members = plan(&imported, &Choices::default(), &pair_and_witness()).unwrap().members;
+        assert_eq!(
+            Vec::from_iter(members.iter().map(|it| it.steps.contains(&Step::LiftSandbox))),
+            lifted
+        );
+    }
+}
+
+#[test]
+fn what_may_go_wrong_later_is_named_in_the_plan() {
+    let said = |hosts: &[Host], prefix, timing: Option<&str>| {
+        let goal = Goal::Vips(vec![WantedVip { address: [192, 0, 2, 100].into(), prefix }]);
+        let choices = Choices { timing: timing.map(str::to_owned), ..Choices::default() };
+        warnings(&plan(&goal, &choices, hosts).unwrap(), &goal, hosts).concat()
+    };
+    let mut hosts = bare(3);
+    assert_eq!(said(&hosts, Some(32), None), "");
+    assert!(said(&hosts, Some(16), None).contains("/16 is in a /24 network"));
+    assert!(said(&pair_and_witness(), None, None).contains("track_gateway"));
+    hosts[1].facts.is_virtual_machine = true;
+    assert!(said(&hosts, None, None).contains("timing of 3s"));
+    assert_eq!(said(&hosts, None, Some("fast")), "");
+    hosts[2].facts.addresses[0].is_dynamic = true;
+    assert!(said(&hosts, None, None).contains("root@lb3.example are dynamic"));
+    hosts[2].facts.install_obstacle = Some("/usr is read-only; use an image".to_owned());
+    assert_refused(usual(&hosts), "lb3.example: /usr is read-only");
 }

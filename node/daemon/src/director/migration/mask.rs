@@ -36,7 +36,13 @@ pub(super) async fn mask(cluster: &str) -> anyhow::Result<()> {
 }
 
 pub(super) fn is_of(cluster: &str) -> bool {
-    fs::read_to_string(NOTE).is_ok_and(|noted| noted.lines().next() == Some(cluster))
+    masking_cluster().is_some_and(|noted| noted == cluster)
+}
+
+/// The cluster that has masked keepalived on this host.
+#[must_use]
+pub fn masking_cluster() -> Option<String> {
+    Some(fs::read_to_string(NOTE).ok()?.lines().next()?.to_owned())
 }
 
 /// Returns whether there was a mask of Leasehold's.

@@ -1,63 +1,24 @@
-//! Puts Leasehold and its files on this host. No file is ever replaced, and none is left half written.
+//! Writes files on this host. None is left half written.
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
+use leasehold_daemon::member::cluster_file::{ClusterFile, read_text};
+use leasehold_node_config::cluster_file::{ListedMember, with_member};
+use leasehold_node_core::setup::Unit;
 use leasehold_raft::identity::SharedSecret;
 use serde::{Deserialize, Serialize};
+use tempfile::NamedTempFile;
 
-use super::run;
-use crate::commands::setup::package::Format;
-use crate::support::units;
-
-/// The files get the places that they have in the packages, so that a package can replace them later.
-const BINARY: &str = "/usr/bin/leasehold";
-const UNITS: [(&str, &str); 2] = [
-    ("leasehold.service", include_str!("../../../../systemd/leasehold.service")),
-    ("leasehold-witness@.service", include_str!("../../../../systemd/leasehold-witness@.service")),
-];
-const UNIT_DIRECTORY: &str = "/usr/lib/systemd/system";
-const SYSCTL_PATH: &str = "/usr/lib/sysctl.d/60-leasehold.conf";
-const SYSCTLS: &str = include_str!("../../../../packaging/60-leasehold.conf");
-
-/// Defines `apply_sysctls`, which the packages run too.
-const PACKAGE_SCRIPTS: &str = include_str!("../../../../packaging/scripts.sh");
+use crate::commands::cluster_file;
 
 #[derive(Serialize, Deserialize)]
 pub(in crate::commands::setup) struct Secrets {
     pub(in crate::commands::setup) of_directors: String,
     pub(in crate::commands::setup) of_witnesses: String,
-}
-
-pub(super) fn has_units() -> bool {
-    UNITS.iter().all(|(name, _)| units::has_file(name))
-}
-
-/// A package is the file `package` in the current directory.
-pub(super) fn install(package: Option<Format>) -> anyhow::Result<()> {
-    match package {
-        Some(Format::Deb) => return run("dpkg", &["--force-confold", "-i", "package"]).map(drop),
-        Some(Format::Rpm) => return run("rpm", &["-U", "package"]).map(drop),
-        Some(Format::Archive) => {
-            run("tar", &["-xzf", "package", "-C", "/", "--no-overwrite-dir"])?;
-        }
-        None => {}
-    }
-    let add = |path: &Path, content: &mut dyn Read, mode| match path.exists() {
-        true => Ok(()),
-        false => create(path, content, mode),
-    };
-    add(Path::new(BINARY), &mut File::open("/proc/self/exe")?, 0o755)?;
-    add(Path::new(SYSCTL_PATH), &mut SYSCTLS.as_bytes(), 0o644)?;
-    run("sh", &["-c", &format!("{PACKAGE_SCRIPTS}\napply_sysctls")])?;
-    // The units come last, because the survey takes them for the sign of a complete installation.
-    for (name, text) in UNITS.iter().filter(|(name, _)| !units::has_file(name)) {
-        add(&Path::new(UNIT_DIRECTORY).join(name), &mut text.as_bytes(), 0o644)?;
-    }
-    run("systemctl", &["daemon-reload"]).map(drop)
 }
 
 pub(super) fn secrets(path: &Path) -> anyhow::Result<Secrets> {
@@ -79,20 +40,65 @@ pub(super) fn create_private(path: &Path, text: &str) -> anyhow::Result<()> {
     }
 }
 
-fn create(path: &Path, content: &mut dyn Read, mode: u32) -> anyhow::Result<()> {
+/// The daemon reads the list when a host asks to join, so nothing is reloaded.
+pub(super) fn list_member(unit: &Unit, member: &ListedMember) -> anyhow::Result<()> {
+    let path = PathBuf::from(unit.file_path());
+    let text = read_text(&path)?;
+    if ClusterFile::parse(&path, &text)?.members.contains(member) {
+        return Ok(());
+    }
+    // The parser's message could quote a password.
+    let listed =
+        with_member(&text, member).ok().filter(|new| ClusterFile::parse(&path, new).is_ok());
+    let name = path.display();
+    let listed =
+        listed.with_context(|| format!("cannot list {} in {name}; add it by hand", member.name))?;
+    cluster_file::replace(&path, &listed, false).with_context(|| format!("writing {name}"))
+}
+
+/// Fails if the file exists.
+pub(super) fn create(path: &Path, content: &mut dyn Read, mode: u32) -> anyhow::Result<()> {
+    write(path, content, mode, |file| Ok(file.persist_noclobber(path)?))
+}
+
+/// A program that runs from the old file goes on running.
+pub(super) fn replace(path: &Path, content: &mut dyn Read, mode: u32) -> anyhow::Result<()> {
+    write(path, content, mode, |file| Ok(file.persist(path)?))
+}
+
+fn write(
+    path: &Path,
+    content: &mut dyn Read,
+    mode: u32,
+    put_in_place: impl FnOnce(NamedTempFile) -> io::Result<File>,
+) -> anyhow::Result<()> {
     let directory = path.parent().context("the path has no directory")?;
-    let mut write = || -> io::Result<()> {
+    let write = || -> io::Result<()> {
         fs::create_dir_all(directory)?;
-        let mut file = tempfile::NamedTempFile::new_in(directory)?;
+        let mut file = NamedTempFile::new_in(directory)?;
         io::copy(content, &mut file)?;
         file.as_file().set_permissions(Permissions::from_mode(mode))?;
         file.as_file().sync_all()?;
-        file.persist_noclobber(path)?;
+        put_in_place(file)?;
         File::open(directory)?.sync_all()
     };
     write().map_err(|error| anyhow!("cannot write {}: {error}; correct that", path.display()))
 }
 
-pub(super) fn start(unit: &str) -> anyhow::Result<()> {
-    run("systemctl", &["enable", "--now", unit]).map(drop)
+/// Deletes a file, a link or a whole folder, if it exists. A mount point is only emptied.
+pub(super) fn delete(path: &Path) -> anyhow::Result<()> {
+    let deleted = match path.symlink_metadata() {
+        Ok(found) if found.is_dir() => fs::remove_dir_all(path),
+        Ok(_) => fs::remove_file(path),
+        Err(_) => Ok(()),
+    };
+    match deleted {
+        Err(error) if error.kind() == io::ErrorKind::ResourceBusy && path.is_dir() => Ok(()),
+        other => other
+            .map_err(|error| anyhow!("cannot delete {}: {error}; correct that", path.display())),
+    }
+}
+
+pub(super) fn matching(pattern: &str) -> Vec<PathBuf> {
+    glob::glob(pattern).into_iter().flatten().flatten().collect()
 }

@@ -1,37 +1,54 @@
-//! `setup-agent`: does the work of `setup` on one host. It reads a request from each line of its input,
-//! and prints each result as JSON behind the mark. Both ends are of the same version.
+//! `setup-agent`: does the work of `setup`, `upgrade` and `uninstall` on one host. It reads a request
+//! from each line of its input, and prints each result as JSON behind the mark. Both ends are of the
+//! same version.
 
-mod install;
+mod files;
 mod lock;
+mod member;
 mod ports;
+mod program;
+mod removal;
 mod survey;
 mod vips;
 
 use std::io::BufRead;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use leasehold_daemon::support::out;
 use leasehold_model::Config;
-use leasehold_node_core::setup::Firewall;
+use leasehold_node_config::cluster_file::ListedMember;
+use leasehold_node_core::observability::status::Readiness;
+use leasehold_node_core::setup::{Firewall, Unit};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, to_value};
 
 use super::package::Format;
 use super::shell::MARK;
-use crate::commands::{migrate, show, wait};
+use crate::commands::{migrate, show};
 use crate::support::client::Target;
-pub(super) use install::Secrets;
+pub(super) use files::Secrets;
 pub(super) use ports::Peer;
 
-/// Requests have secrets, so this type is not `Debug`.
-#[derive(Serialize, Deserialize)]
-pub(super) enum Request {
+/// The command for which a host is surveyed.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum Purpose {
     /// `file` is the finished cluster file, if there is one.
-    Survey {
+    Setup {
         file: Option<String>,
         listens_for_adverts: bool,
+    },
+    Upgrade,
+    Uninstall,
+}
+
+/// Requests have secrets, so this type is not `Debug`. A [`Format`] is that of the uploaded package.
+/// Without a package, the agent's own binary is what the host gets.
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) enum Request {
+    Survey {
+        purpose: Purpose,
+        package: Option<Format>,
     },
     /// For the director of this name.
     ReadKeepalived(String),
@@ -43,8 +60,11 @@ pub(super) enum Request {
     Listen(String),
     Reach(Vec<Peer>),
     StopListening,
-    /// Installs the uploaded package, or else the agent's own binary.
+    /// The name of the first of these members whose port answers.
+    Answering(Vec<ListedMember>),
     Install(Option<Format>),
+    Upgrade(Option<Format>),
+    LiftSandbox,
     OpenFirewall {
         firewall: Firewall,
         address: String,
@@ -56,12 +76,27 @@ pub(super) enum Request {
         path: PathBuf,
         text: String,
     },
-    /// Enables and starts this unit.
-    Start(String),
-    /// Why the cluster is not ready.
-    Obstacle,
+    /// Adds the member to the unit's cluster file.
+    ListMember(Unit, ListedMember),
+    /// Also enables the unit.
+    Start(Unit),
+    RestartIfOutdated(Unit),
+    /// Also disables the unit.
+    Stop(Unit),
+    /// Why the unit's cluster falls short of this.
+    Obstacle(Unit, Readiness),
+    ObjectionToStop(Unit),
     Rehearse(Box<Config>),
-    Status,
+    Status(Unit),
+    /// These two are for the cluster with this ID.
+    EndConnections(String),
+    RemoveFence(String),
+    /// For the port of this address.
+    CloseFirewall(String),
+    DeleteFiles(Unit),
+    RemoveProgram,
+    /// What is left in Leasehold's places.
+    OtherFiles,
 }
 
 pub(crate) fn serve(target: &Target) -> anyhow::Result<()> {
@@ -72,7 +107,7 @@ pub(crate) fn serve(target: &Target) -> anyhow::Result<()> {
         // The parser's message could quote a secret.
         let request = serde_json::from_str(&line?).ok();
         let request =
-            request.context("this host has another build of this version; run setup here")?;
+            request.context("this host has another build of this version; run the command here")?;
         let _working = lock::keep_while_working();
         let result = handle(target, request, &mut listener).map_err(|why| format!("{why:#}"));
         out::data(&format!("\n{MARK}{}", serde_json::to_string(&result)?))?;
@@ -86,8 +121,8 @@ fn handle(
     listener: &mut Option<ports::Listener>,
 ) -> anyhow::Result<Value> {
     let result = match request {
-        Request::Survey { file, listens_for_adverts } => {
-            to_value(survey::survey(target, file.as_deref(), listens_for_adverts)?)
+        Request::Survey { purpose, package } => {
+            to_value(survey::survey(target, &purpose, package)?)
         }
         Request::ReadKeepalived(director) => to_value(super::keepalived::record(&director)?),
         Request::ProbeVips { director, config } => to_value(vips::probe(&director, *config)?),
@@ -100,28 +135,29 @@ fn handle(
             *listener = None;
             Ok(Value::Null)
         }
-        Request::Install(format) => to_value(install::install(format)?),
+        Request::Answering(members) => to_value(ports::first_answering(&members)),
+        Request::Install(format) => to_value(program::install(format)?),
+        Request::Upgrade(format) => to_value(program::upgrade(format)?),
+        Request::LiftSandbox => to_value(member::lift_sandbox()?),
         Request::OpenFirewall { firewall, address } => to_value(ports::open(firewall, &address)?),
-        Request::Secrets(path) => to_value(install::secrets(&path)?),
-        Request::Create { path, text } => to_value(install::create_private(&path, &text)?),
-        Request::Start(unit) => to_value(install::start(&unit)?),
-        Request::Obstacle => {
-            to_value(wait::check_ready(target).err().map(|why| format!("{why:#}")))
-        }
+        Request::Secrets(path) => to_value(files::secrets(&path)?),
+        Request::Create { path, text } => to_value(files::create_private(&path, &text)?),
+        Request::ListMember(unit, listed) => to_value(files::list_member(&unit, &listed)?),
+        Request::Start(unit) => to_value(member::start(&unit)?),
+        Request::RestartIfOutdated(unit) => to_value(member::restart_if_outdated(&unit)?),
+        Request::Stop(unit) => to_value(member::stop(&unit)?),
+        Request::Obstacle(unit, wanted) => to_value(member::obstacle(target, &unit, wanted)),
+        Request::ObjectionToStop(unit) => to_value(member::objection_to_stop(target, &unit)),
         Request::Rehearse(config) => {
             to_value(migrate::rehearse_unless_configured(target, &config)?)
         }
-        Request::Status => to_value(show::fetch_text(target)?),
+        Request::Status(unit) => to_value(show::fetch_text(&member::daemon(target, &unit))?),
+        Request::EndConnections(cluster) => to_value(removal::end_connections(&cluster)?),
+        Request::RemoveFence(cluster) => to_value(removal::remove_fence(&cluster)?),
+        Request::CloseFirewall(address) => to_value(ports::close(&address)?),
+        Request::DeleteFiles(unit) => to_value(removal::delete_files(&unit)?),
+        Request::RemoveProgram => to_value(program::remove()?),
+        Request::OtherFiles => to_value(removal::other_files()),
     };
     Ok(result?)
-}
-
-/// Returns a program's output. The error has what it printed, on one line.
-fn run(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
-    let output = Command::new(program).args(arguments).stdin(Stdio::null()).output();
-    let output = output.with_context(|| format!("running {program}"))?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    let said = Vec::from_iter(said.split_whitespace()).join(" ");
-    ensure!(output.status.success(), "`{program} {}` failed: {said}", arguments.join(" "));
-    Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

@@ -1,4 +1,4 @@
-//! Tries the members' TCP and UDP ports before any daemon listens on them, and opens them.
+//! Tries the members' TCP and UDP ports before any daemon listens on them, and opens and closes them.
 
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, ToSocketAddrs, UdpSocket};
@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
 use leasehold_daemon::member::own_address;
+use leasehold_node_config::cluster_file::ListedMember;
 use leasehold_node_core::setup::Firewall;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::{Builder, Runtime};
 
-use super::run;
 use crate::support::host_addresses;
+use crate::support::programs::run;
 
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -80,6 +81,14 @@ pub(super) fn reach(peers: &[Peer]) -> Vec<Option<String>> {
     })
 }
 
+pub(super) fn first_answering(members: &[ListedMember]) -> Option<String> {
+    let answers = |member: &&ListedMember| {
+        resolve(&member.address)
+            .is_ok_and(|to| TcpStream::connect_timeout(&to, REPLY_TIMEOUT).is_ok())
+    };
+    members.iter().find(answers).map(|member| member.name.clone())
+}
+
 fn resolve(address: &str) -> anyhow::Result<SocketAddr> {
     address.to_socket_addrs()?.next().context("the name has no address")
 }
@@ -116,19 +125,30 @@ pub(super) fn running_firewall() -> Option<Firewall> {
 
 /// Opens the port of `address`, now and after a reboot.
 pub(super) fn open(firewall: Firewall, address: &str) -> anyhow::Result<()> {
+    change(firewall, address, true)
+}
+
+/// Removes the rule of [`open`], if there is such a rule.
+pub(super) fn close(address: &str) -> anyhow::Result<()> {
+    running_firewall().map_or(Ok(()), |firewall| change(firewall, address, false))
+}
+
+fn change(firewall: Firewall, address: &str, opens: bool) -> anyhow::Result<()> {
     let address = resolve(address)?;
     let port = address.port().to_string();
     if firewall == Firewall::Ufw {
-        return run("ufw", &["allow", &port]).map(drop);
+        let words = ["delete", "allow", &port];
+        return run("ufw", &words[usize::from(opens)..]).map(drop);
     }
+    let verb = if opens { "add" } else { "remove" };
     let own = host_addresses::read()?.into_iter().find(|own| own.address == address.ip());
     let interface = own.map(|own| own.interface).unwrap_or_default();
     let zone = run("firewall-cmd", &[&format!("--get-zone-of-interface={interface}")])
         .or_else(|_| run("firewall-cmd", &["--get-default-zone"]))?;
     let [zone, tcp, udp] = [
         format!("--zone={zone}"),
-        format!("--add-port={port}/tcp"),
-        format!("--add-port={port}/udp"),
+        format!("--{verb}-port={port}/tcp"),
+        format!("--{verb}-port={port}/udp"),
     ];
     // A reload would discard the operator's rules that are not permanent. The running rule comes last,
     // because the next run sees only that.

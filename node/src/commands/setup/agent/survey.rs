@@ -2,29 +2,31 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
 use leasehold_daemon::director::guard;
 use leasehold_daemon::director::kernel::lifetime;
-use leasehold_daemon::member::cluster_file::{ClusterFile, DEFAULT_PATH, read_text};
+use leasehold_daemon::member::cluster_file::{ClusterFile, read_text};
 use leasehold_daemon::member::own_address;
 use leasehold_daemon::support::paths::PINS;
 use leasehold_dataplane::fence::Fence;
-use leasehold_model::{Config, Role};
-use leasehold_node_core::setup::{HostFacts, Installation, Membership, SecretFacts, UnitFacts};
-use leasehold_raft::identity::{Directory, Identity, SharedSecret};
+use leasehold_model::Role;
+use leasehold_node_core::setup::{HostFacts, Installation, SecretFacts, Unit, UnitFacts};
+use leasehold_raft::identity::SharedSecret;
 
-use super::{install, ports, run, vips};
-use crate::commands::config;
+use super::{Purpose, member, ports, program, removal, vips};
+use crate::commands::doctor::machine::is_virtual_machine;
+use crate::commands::realserver;
+use crate::commands::setup::package::Format;
 use crate::support::client::Target;
-use crate::support::{host_addresses, units};
+use crate::support::programs::run;
+use crate::support::{host_addresses, sandbox, units};
 
-/// `given` is the finished cluster file, which may name members by DNS, or another place for the secret.
 pub(super) fn survey(
     target: &Target,
-    given: Option<&str>,
-    listens_for_adverts: bool,
+    purpose: &Purpose,
+    package: Option<Format>,
 ) -> anyhow::Result<HostFacts> {
     ensure!(
         units::has_systemd(),
@@ -33,22 +35,28 @@ pub(super) fn survey(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (addresses, links) = runtime.block_on(host_addresses::read_with_links())?;
     let in_use = addresses.iter().filter(|own| own.suits_member).map(|own| own.interface.as_str());
-    let vrids = match listens_for_adverts {
-        true => runtime.block_on(vips::advertised_vrids(in_use.collect()))?,
-        false => BTreeSet::new(),
+    let vrids = match purpose {
+        Purpose::Setup { listens_for_adverts: true, .. } => {
+            runtime.block_on(vips::advertised_vrids(in_use.collect()))?
+        }
+        Purpose::Setup { .. } | Purpose::Upgrade | Purpose::Uninstall => BTreeSet::new(),
     };
-    let mut director = unit("leasehold", Path::new(DEFAULT_PATH), given, target.data_dir())?;
-    if let Some(membership) = &mut director.membership {
-        membership.config = running_config(target);
-    }
-    let obstacle = director.membership.is_none().then(director_obstacle).and_then(Result::err);
+    let director = unit(target, &Unit::Director, purpose)?;
+    let may_join = director.membership.is_none() && matches!(purpose, Purpose::Setup { .. });
+    let obstacle = may_join.then(director_obstacle).and_then(Result::err);
     let mut facts = HostFacts {
         hostname: nix::sys::utsname::uname()?.nodename().to_string_lossy().into_owned(),
         addresses,
         macs: links.values().filter_map(|link| Some(link.mac?.to_string())).collect(),
         interfaces: links.into_keys().collect(),
         vrids,
-        installation: if install::has_units() {
+        is_virtual_machine: is_virtual_machine(),
+        install_obstacle: program::install_obstacle(),
+        program: program::survey(package)?,
+        is_sandbox_lifted: sandbox::is_lifted(),
+        blocking_clusters: removal::blocking_clusters(),
+        is_real_server: realserver::is_set_up(),
+        installation: if program::has_units() {
             Installation::Complete
         } else {
             Installation::WithoutUnits
@@ -57,25 +65,33 @@ pub(super) fn survey(
         director_obstacle: obstacle.map(|why| format!("{why:#}")),
         witness_obstacle: witness_obstacle(),
         director,
-        witnesses: witnesses()?,
+        witnesses: witnesses(target, purpose)?,
         ..HostFacts::default()
     };
-    let units = facts.witnesses.values().chain([&facts.director]);
-    let texts = units.filter_map(|unit| unit.file.as_deref()).chain(given);
+    let units = Vec::from_iter(facts.witnesses.values().chain([&facts.director]));
+    let exports = units
+        .iter()
+        .filter_map(|unit| Some(unit.membership.as_ref()?.export.as_ref()?.toml.as_str()));
+    let texts = units
+        .iter()
+        .filter_map(|unit| unit.file.as_deref())
+        .chain(exports)
+        .chain(given_file(purpose));
     let listed = texts.filter_map(|text| ClusterFile::parse(Path::new(""), text).ok());
     let listed = listed.flat_map(|file| file.members).map(|member| member.address);
     facts.listed_addresses = listed.filter(|address| own_address::is_here(address)).collect();
     Ok(facts)
 }
 
-/// `given` says where the secret will be, if the unit has no file yet.
-fn unit(
-    name: &str,
-    path: &Path,
-    given: Option<&str>,
-    data_dir: &Path,
-) -> anyhow::Result<UnitFacts> {
+/// The finished cluster file, which may name members by DNS, or another place for the secret.
+fn given_file(purpose: &Purpose) -> Option<&str> {
+    if let Purpose::Setup { file, .. } = purpose { file.as_deref() } else { None }
+}
+
+fn unit(target: &Target, unit: &Unit, purpose: &Purpose) -> anyhow::Result<UnitFacts> {
+    let path = &PathBuf::from(unit.file_path());
     let file = path.exists().then(|| read_text(path)).transpose()?;
+    let given = given_file(purpose).filter(|_| *unit == Unit::Director);
     let parsed = file.as_deref().or(given).and_then(|text| ClusterFile::parse(path, text).ok());
     let secret = parsed.map_or_else(|| path.with_file_name("secret"), |file| file.secret_path);
     let secret = secret.exists().then(|| SharedSecret::read(&secret)).transpose()?;
@@ -83,30 +99,23 @@ fn unit(
         fingerprint: secret.fingerprint("setup"),
         is_directors: secret.has_key(Role::Director),
     });
-    let identity =
-        Directory::is_occupied(data_dir).then(|| Identity::read(data_dir)).transpose()?;
-    let membership = identity.map(|(settings, _)| Membership {
-        cluster: settings.cluster,
-        listen: settings.listen,
-        config: None,
-    });
-    let is = |state| run("systemctl", &[state, name]).is_ok();
+    let is = |state| run("systemctl", &[state, &unit.name()]).is_ok();
+    let is_setup = matches!(purpose, Purpose::Setup { .. });
     Ok(UnitFacts {
         file,
         secret,
-        membership,
+        membership: member::membership(target, unit, !is_setup)?,
         is_enabled: is("is-enabled"),
         is_active: is("is-active"),
+        is_outdated: matches!(purpose, Purpose::Upgrade) && member::is_outdated(unit),
     })
 }
 
 /// This host's witnesses, and the folders in which an interrupted run may have left a secret.
-fn witnesses() -> anyhow::Result<BTreeMap<String, UnitFacts>> {
+fn witnesses(target: &Target, purpose: &Purpose) -> anyhow::Result<BTreeMap<String, UnitFacts>> {
     let mut all = BTreeMap::new();
     for name in units::witness_folders() {
-        let file = units::witness_file_of(&name);
-        let data_dir = units::witness_data_dir(&name);
-        match unit(&format!("leasehold-witness@{name}"), &file, None, &data_dir) {
+        match unit(target, &Unit::Witness(name.clone()), purpose) {
             Ok(facts) => drop(all.insert(name, facts)),
             Err(error) if units::is_witness(&name) => return Err(error),
             // The folder has another purpose, and its file `secret` is not Leasehold's.
@@ -114,11 +123,6 @@ fn witnesses() -> anyhow::Result<BTreeMap<String, UnitFacts>> {
         }
     }
     Ok(all)
-}
-
-fn running_config(target: &Target) -> Option<Config> {
-    let config = config::parse_export("", &config::fetch(target, true, None).ok()?).ok()?;
-    (config != Config::default()).then_some(config)
 }
 
 fn director_obstacle() -> anyhow::Result<()> {

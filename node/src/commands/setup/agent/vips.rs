@@ -27,7 +27,8 @@ pub(super) fn probe(director: &str, config: Config) -> anyhow::Result<Vec<(IpAdd
     for (interface, vips) in by_interface {
         ensure!(
             nix::net::if_::if_nametoindex(interface.as_str()).is_ok(),
-            "there is no interface {interface} for the VIPs; correct the cluster file"
+            "there is no interface {interface} for the VIPs; set director.{director}.interface in the \
+             cluster's configuration"
         );
         let owners = vips.owners(&vips.addresses(), REPLY_TIMEOUT, |addresses, timeout| {
             who_answers_either_probe(&interface, addresses, [REPLY_TIMEOUT, timeout], pacing)?

@@ -101,12 +101,20 @@ fn keepaliveds_own_notify_stop_needs_a_notify_master() {
     pair.apply(Command::Apply { config, if_revision: None, note: Some(note) });
     pair.configure("");
     assert_eq!(pair.objections(), ["notify-stop"; 2], "an edit does not change keepalived");
-    pair.configure("notify_master = \"/bin/mount /data\"");
+    pair.configure("notify_master = \"/bin/promote\"");
     let (report, _) = pair.judge();
     assert!(report.passes && report.differences.concat().contains("notify_master again on ds1"));
-    assert_eq!(report.notify_scripts, ["notify_master `/bin/mount /data` on ds1 and ds2"]);
+    assert_eq!(report.notify_scripts, ["notify_master `/bin/promote` on ds1 and ds2"]);
     pair.host(MASTER).has_own_mounts = true;
     assert_eq!(pair.objections(), ["sandbox"]);
+}
+
+#[test]
+fn without_scripts_the_sandbox_is_harmless_and_a_dead_service_moves_nothing() {
+    let mut pair = Pair::rehearsing("");
+    pair.host(MASTER).has_own_mounts = true;
+    let (report, _) = pair.judge();
+    assert!(report.passes && report.failovers.concat().contains("web tracks no service"));
 }
 
 #[test]

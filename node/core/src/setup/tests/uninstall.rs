@@ -1,0 +1,100 @@
+//! Plans of a removal, also after an interruption.
+
+use super::super::uninstall::plan;
+use super::*;
+
+fn installed() -> Vec<Host> {
+    let mut hosts = serving(pair_and_witness());
+    hosts.iter_mut().for_each(|host| host.facts.program.origin = Origin::Copy);
+    hosts
+}
+
+fn off(name: &str) -> [String; 1] {
+    [name.to_owned()]
+}
+
+/// A member of the cluster `b`, whose other members are elsewhere.
+fn of_other_cluster() -> UnitFacts {
+    let toml =
+        "[cluster.directors]\nx = '10.0.0.1'\n[cluster.witnesses]\nw = '192.0.2.3:7401'".to_owned();
+    let membership = Membership {
+        cluster: "b".into(),
+        name: "w".into(),
+        export: Some(Export { revision: 1, toml }),
+        ..Membership::default()
+    };
+    UnitFacts { membership: Some(membership), is_active: true, ..UnitFacts::default() }
+}
+
+#[test]
+fn every_member_is_on_a_host_or_declared_off() {
+    let mut hosts = installed();
+    let whole = plan(&hosts, &[], None).unwrap();
+    assert_eq!(whole.cluster.unwrap().names(), ["192.0.2.100", "a"]);
+    assert_eq!(Vec::from_iter(whole.removals.iter().map(|it| it.holds_vips)), [true, false, false]);
+    assert_refused(plan(&hosts, &off("ds2"), None), "its host is up");
+    assert_refused(plan(&hosts, &[], Some("192.0.2.10")), "correct --confirm");
+    hosts.remove(1);
+    assert_refused(plan(&hosts, &[], None), "also has the director ds2");
+    assert_refused(plan(&hosts, &off("ds9"), None), "ds9 is no member");
+    assert_eq!(plan(&hosts, &off("ds2"), Some("a")).unwrap().cluster.unwrap().off[0].name, "ds2");
+}
+
+#[test]
+fn a_member_that_only_one_log_knows_counts() {
+    let mut hosts = installed();
+    let export = hosts[1].facts.director.membership.as_mut().unwrap().export.as_mut().unwrap();
+    export.toml = export.toml.replace("ds2 =", "ds9 = '192.0.2.9'\nds2 =");
+    assert_refused(plan(&hosts, &[], None), "also has the director ds9");
+}
+
+#[test]
+fn hosts_that_are_not_one_cluster_are_refused() {
+    let mut hosts = installed();
+    hosts.push(bare(4).remove(3));
+    assert_refused(plan(&hosts, &[], None), "has no member on root@lb4.example");
+    let mut hosts = installed();
+    hosts[0].facts.director.is_active = false;
+    assert_refused(plan(&hosts, &[], None), "not by its unit");
+    hosts[0].facts.director = UnitFacts { is_active: true, ..UnitFacts::default() };
+    assert_refused(plan(&hosts, &[], None), "for an unknown cluster");
+}
+
+#[test]
+fn what_another_cluster_or_a_real_server_uses_stays() {
+    let mut hosts = installed();
+    hosts[0].facts.blocking_clusters = ["a".to_owned()].into();
+    hosts[1].facts.is_real_server = true;
+    hosts[2].facts.witnesses.insert("shop".into(), of_other_cluster());
+    let removals = plan(&hosts, &[], None).unwrap().removals;
+    assert_eq!(Vec::from_iter(removals.iter().map(|it| it.removes_program)), [true, false, false]);
+    assert_eq!(removals[2].units, [Unit::Witness("ds1".into())]);
+    hosts[0].facts.blocking_clusters.insert("c".to_owned());
+    assert!(!plan(&hosts, &[], None).unwrap().removals[0].removes_program);
+}
+
+#[test]
+fn after_each_hosts_files_the_next_run_has_the_rest() {
+    let mut hosts = installed();
+    hosts[2].facts.witnesses.insert("shop".into(), of_other_cluster());
+    for nth in 0..3 {
+        let rest = plan(&hosts, &[], Some("192.0.2.100")).unwrap();
+        assert_eq!(rest.removals.iter().filter(|it| !it.units.is_empty()).count(), 3 - nth);
+        hosts[nth].facts.director = UnitFacts::default();
+        hosts[nth].facts.witnesses.remove("ds1");
+    }
+    let programs = plan(&hosts, &[], Some("192.0.2.100")).unwrap();
+    assert!(programs.cluster.is_none() && !programs.changes_nothing());
+    hosts[..2].iter_mut().for_each(|host| host.facts.program.origin = Origin::Missing);
+    assert!(plan(&hosts, &[], None).unwrap().changes_nothing());
+}
+
+#[test]
+fn the_files_of_an_interrupted_setup_are_removed() {
+    let mut hosts = pair_and_witness();
+    let members = usual(&hosts).unwrap().members;
+    hosts.iter_mut().zip(&members).for_each(|(host, member)| take(Step::WriteSecret, host, member));
+    take(Step::WriteFile, &mut hosts[0], &members[0]);
+    let plan = plan(&hosts, &[], Some("192.0.2.100")).unwrap();
+    assert!(plan.removals.iter().all(|removal| removal.units.len() == 1));
+}

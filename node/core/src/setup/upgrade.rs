@@ -1,0 +1,118 @@
+//! Plans `leasehold upgrade`: which hosts need it, and in which order.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Backup, Host, Origin, Refusal, Unit, UnitFacts, Version};
+
+/// Earlier versions have neither a whole backup nor `ok-to-stop`.
+const OLDEST: Version = Version::release([0, 3, 0]);
+
+const BY_HAND: &str = "upgrade it by hand, as upgrading.md in the manual says";
+
+#[derive(Clone, Debug)]
+pub struct Plan {
+    pub version: Version,
+    /// The hosts that lack something, in the order of their upgrade.
+    pub turns: Vec<Turn>,
+    /// Of each cluster that has a director among the hosts.
+    pub backups: Vec<Backup>,
+    /// The other members of those clusters.
+    pub unnamed_members: BTreeSet<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Turn {
+    /// The position among the hosts.
+    pub host: usize,
+    /// Otherwise an earlier run has done that, and only the restart is left.
+    pub installs: bool,
+    /// The members that run there, of any cluster. A stopped member stays stopped.
+    pub units: Vec<Unit>,
+}
+
+/// # Errors
+/// If a host cannot be upgraded, or if the hosts would end with different versions.
+pub fn plan(hosts: &[Host]) -> Result<Plan, Refusal> {
+    let versions: Vec<Version> = hosts.iter().map(new_version).collect::<Result<_, _>>()?;
+    let version = versions[0];
+    if let Some((host, other)) = hosts.iter().zip(&versions).find(|(_, own)| **own != version) {
+        let reason = format!(
+            "{} would get {version}, but {} {other}",
+            hosts[0].destination, host.destination
+        );
+        return Err(Refusal::new(reason, "give a package of one version for each kind of host"));
+    }
+    let mut turns = Vec::from_iter(hosts.iter().enumerate().filter_map(turn));
+    // A host that is down may be what the others wait for. A holder comes last, so its VIPs move least.
+    turns.sort_by_key(|turn| {
+        let mut running = hosts[turn.host].units().filter_map(|(_, facts)| facts.running());
+        (!turn.units.is_empty(), running.any(|member| member.holds_vips))
+    });
+    let mut clusters: BTreeMap<&str, Vec<(Unit, &UnitFacts)>> = BTreeMap::new();
+    for (unit, facts) in hosts.iter().flat_map(Host::units) {
+        if let Some(cluster) = facts.cluster() {
+            clusters.entry(cluster).or_default().push((unit, facts));
+        }
+    }
+    clusters.retain(|_, units| units.iter().any(|(unit, _)| *unit == Unit::Director));
+    Ok(Plan {
+        version,
+        turns,
+        backups: clusters.iter().filter_map(|(id, units)| Backup::of(id, units)).collect(),
+        unnamed_members: clusters.values().flat_map(|units| unnamed_members(units)).collect(),
+    })
+}
+
+fn new_version(host: &Host) -> Result<Version, Refusal> {
+    let destination = &host.destination;
+    let program = &host.facts.program;
+    let refuse = |reason: String, remedy: &str| Err(Refusal::new(reason, remedy));
+    let installed = match (program.origin, program.installed) {
+        (Origin::Missing, _) => {
+            return refuse(format!("{destination} has no /usr/bin/leasehold"), "leave it out");
+        }
+        (Origin::Other, _) | (_, None) => {
+            let reason = format!("Leasehold on {destination} is from neither a package nor setup");
+            return refuse(reason, BY_HAND);
+        }
+        (Origin::Deb | Origin::Rpm | Origin::Copy, Some(installed)) => installed,
+    };
+    for (unit, facts) in host.units() {
+        host.check_is_managed(facts, BY_HAND)?;
+        if facts.is_active && facts.membership.is_none() {
+            let reason = format!(
+                "{} on {destination} is no member yet, or has its data in another directory",
+                unit.name()
+            );
+            return refuse(reason, BY_HAND);
+        }
+    }
+    match program.offered {
+        _ if installed < OLDEST => refuse(format!("{destination} has only {installed}"), BY_HAND),
+        None => {
+            let kind = if program.origin == Origin::Deb { "deb" } else { "RPM" };
+            let remedy = format!("give the new {kind} with --package");
+            refuse(format!("{destination} has the {kind} of {installed}"), &remedy)
+        }
+        Some(offered) if offered < installed => refuse(
+            format!("{destination} has {installed}, which is newer than {offered}"),
+            "run the newer leasehold, or give its package with --package",
+        ),
+        Some(offered) => Ok(offered),
+    }
+}
+
+fn turn((position, host): (usize, &Host)) -> Option<Turn> {
+    let installs = !host.facts.program.is_current;
+    let units =
+        host.units().filter(|(_, facts)| facts.is_active && (installs || facts.is_outdated));
+    let units = Vec::from_iter(units.map(|(unit, _)| unit));
+    (installs || !units.is_empty()).then_some(Turn { host: position, installs, units })
+}
+
+fn unnamed_members(units: &[(Unit, &UnitFacts)]) -> Vec<String> {
+    let named = Vec::from_iter(units.iter().filter_map(|(_, facts)| facts.membership.as_ref()));
+    let members = units.iter().find_map(|(_, facts)| facts.exported());
+    let names = members.iter().flat_map(|log| log.section.members()).map(|member| member.name);
+    names.filter(|name| named.iter().all(|own| own.name != *name)).collect()
+}

@@ -1,0 +1,191 @@
+//! `uninstall`: removes a whole cluster from its hosts.
+//!
+//! All hosts finish a step before any begins the next. So no fence and no mask goes while a director
+//! runs, or while a host has a connection that could send from a VIP.
+
+use std::collections::BTreeMap;
+
+use anyhow::{bail, ensure};
+use leasehold_daemon::support::out;
+use leasehold_node_config::cluster_file::ListedMember;
+use leasehold_node_core::setup::Host;
+use leasehold_node_core::setup::uninstall::{Cluster, Plan, Removal, plan};
+
+use super::agent::{Purpose, Request};
+use super::describe::INDENT;
+use super::hosts::WantedHosts;
+use super::remote::{Remote, Remotes, on_all, send_all};
+use super::{DRY_RUN, RUN_AGAIN, advise_to_run_again, backup};
+use crate::args::Uninstall;
+use crate::support::interrupt;
+use crate::support::question::{ask_yes, read_reply};
+use crate::support::sheet::{Sheet, Tone};
+
+/// How many VIPs the plan names.
+const VIPS_NAMED: usize = 16;
+
+pub(crate) fn uninstall(args: &Uninstall) -> anyhow::Result<()> {
+    let wanted = WantedHosts::of_cluster(&args.cluster, &args.off)?;
+    let mut remotes =
+        Remotes::log_in(&wanted, ", or switch the host off and give its name to --off")?;
+    let hosts = remotes.survey(&wanted, &[], &Purpose::Uninstall)?;
+    let plan = plan(&hosts, &args.off, args.confirm.as_deref())?;
+    if plan.changes_nothing() {
+        return out::data("nothing changed: these hosts have no cluster in common");
+    }
+    if let Some(cluster) = &plan.cluster
+        && let Some(name) = first_answering(&mut remotes, &cluster.off)?
+    {
+        bail!("{name} is not off, since its port answers; name its host instead of --off {name}");
+    }
+    out::data(&describe(&plan, &hosts))?;
+    if args.cluster.dry_run {
+        return out::data(DRY_RUN);
+    }
+    if args.confirm.is_none() {
+        confirm(plan.cluster.as_ref())?;
+    }
+    let backups = plan.cluster.iter().filter_map(|cluster| cluster.backup.as_ref());
+    backups.into_iter().try_for_each(|own| backup::save(own, &args.cluster.backup_dir))?;
+    interrupt::advise_during(RUN_AGAIN, move || {
+        if let Some(cluster) = &plan.cluster {
+            remove_cluster(&mut remotes, cluster, &plan.removals).map_err(advise_to_run_again)?;
+        }
+        remove_programs(&mut remotes, &plan.removals).map_err(advise_to_run_again)?;
+        finish(&mut remotes, &plan, &hosts)
+    })
+}
+
+fn describe(plan: &Plan, hosts: &[Host]) -> String {
+    let mut actions: BTreeMap<(u8, String), Vec<&str>> = BTreeMap::new();
+    for (removal, Host { destination, facts, .. }) in plan.removals.iter().zip(hosts) {
+        let mut add = |order, action| actions.entry((order, action)).or_default().push(destination);
+        for unit in &removal.units {
+            add(0, format!("stop {}, and delete its cluster file, secret and data", unit.name()));
+        }
+        if plan
+            .cluster
+            .iter()
+            .flat_map(|own| &own.id)
+            .any(|id| facts.blocking_clusters.contains(id))
+        {
+            add(
+                1,
+                "end the VIPs' connections, and remove the fence and any mask on keepalived"
+                    .to_owned(),
+            );
+        }
+        if let Some(firewall) = facts.firewall.filter(|_| removal.address.is_some()) {
+            add(2, format!("close the members' port in {}", firewall.name()));
+        }
+        if removal.removes_program {
+            add(3, "remove the program".to_owned());
+        }
+        if let Some(user) = &removal.kept_for {
+            add(4, format!("keep the program for {user}"));
+        }
+    }
+    let mut sheet = Sheet::for_stdout();
+    sheet.line(Tone::Dim, "To do:");
+    for ((_, action), hosts) in actions {
+        sheet.with_margin(INDENT, Tone::Plain, &format!("{action} on {}", hosts.join(", ")));
+    }
+    sheet.gap();
+    plan.cluster.iter().flat_map(warnings).for_each(|line| sheet.line(Tone::Warning, &line));
+    sheet.text
+}
+
+fn warnings(cluster: &Cluster) -> Vec<String> {
+    let mut vips = Vec::from_iter(cluster.vips.iter().take(VIPS_NAMED).map(ToString::to_string));
+    let more = cluster.vips.len() - vips.len();
+    vips.extend((more > 0).then(|| format!("and {more} more")));
+    let outage = match (vips.join(", "), cluster.is_rehearsing) {
+        (vips, _) if vips.is_empty() => "This cluster has no VIPs.".to_owned(),
+        (vips, true) => {
+            format!("This cluster only rehearses, so keepalived goes on serving {vips}.")
+        }
+        (vips, false) => format!("These VIPs will be down: {vips}."),
+    };
+    std::iter::once(outage).chain(cluster.off.iter().map(warning_of_off_member)).collect()
+}
+
+fn warning_of_off_member(ListedMember { name, .. }: &ListedMember) -> String {
+    format!(
+        "{name} keeps its keys and data, and may serve the VIPs again if it starts. Before anything \
+         else takes them, wipe it, or start it and run this command with all hosts."
+    )
+}
+
+fn confirm(cluster: Option<&Cluster>) -> anyhow::Result<()> {
+    let Some(names) = cluster.map(Cluster::names) else { return ask_yes("Remove it?") };
+    let typed = read_reply(&format!("To remove this cluster, type {}:", names.join(" or ")))?;
+    ensure!(
+        typed.is_some_and(|typed| names.contains(&typed)),
+        "nothing was changed; type {} exactly, or give it to --confirm",
+        names[0]
+    );
+    Ok(())
+}
+
+/// The name of one of these members whose port answers any host.
+fn first_answering(
+    remotes: &mut [Remote],
+    members: &[ListedMember],
+) -> anyhow::Result<Option<String>> {
+    let request = Request::Answering(members.to_vec());
+    let names: Vec<Option<String>> = on_all(remotes, |_, remote| remote.call(&request))?;
+    Ok(names.into_iter().flatten().next())
+}
+
+fn remove_cluster(
+    remotes: &mut [Remote],
+    cluster: &Cluster,
+    removals: &[Removal],
+) -> anyhow::Result<()> {
+    for holds_vips in [false, true] {
+        send_all(remotes, "stopping Leasehold", |nth, _| {
+            let units =
+                removals[nth].units.iter().filter(|_| removals[nth].holds_vips == holds_vips);
+            units.cloned().map(Request::Stop).collect()
+        })?;
+    }
+    if let Some(name) = first_answering(remotes, &cluster.members)? {
+        bail!("the port of {name} still answers, so every fence stays; stop what listens there");
+    }
+    let with_id = |request: fn(String) -> Request| Vec::from_iter(cluster.id.clone().map(request));
+    send_all(remotes, "ending the VIPs' connections", |_, _| with_id(Request::EndConnections))?;
+    send_all(remotes, "removing the fences", |_, _| with_id(Request::RemoveFence))?;
+    // The data goes last, because the next run finds the cluster by it.
+    send_all(remotes, "deleting the cluster's files", |nth, _| {
+        let Removal { address, units, .. } = removals[nth].clone();
+        let ports = address.into_iter().map(Request::CloseFirewall);
+        ports.chain(units.into_iter().map(Request::DeleteFiles)).collect()
+    })
+}
+
+/// This host's program goes last, so that the command can be run again until then.
+fn remove_programs(remotes: &mut [Remote], removals: &[Removal]) -> anyhow::Result<()> {
+    [false, true].into_iter().try_for_each(|is_local| {
+        send_all(remotes, "removing the program", |nth, remote| {
+            let is_due = removals[nth].removes_program && remote.shell.is_local == is_local;
+            Vec::from_iter(is_due.then_some(Request::RemoveProgram))
+        })
+    })
+}
+
+fn finish(remotes: &mut [Remote], plan: &Plan, hosts: &[Host]) -> anyhow::Result<()> {
+    let kept: Vec<Vec<String>> =
+        on_all(remotes, |nth, remote| match plan.removals[nth].kept_for {
+            None => remote.call(&Request::OtherFiles),
+            Some(_) => Ok(Vec::new()),
+        })?;
+    let mut sheet = Sheet::for_stdout();
+    for (host, paths) in hosts.iter().zip(kept).filter(|(_, paths)| !paths.is_empty()) {
+        let line = format!("{} keeps {}, which may be yours.", host.destination, paths.join(", "));
+        sheet.line(Tone::Plain, &line);
+    }
+    let off = plan.cluster.iter().flat_map(|cluster| &cluster.off);
+    off.for_each(|member| sheet.line(Tone::Warning, &warning_of_off_member(member)));
+    let names = Vec::from_iter(hosts.iter().map(|host| host.destination.as_str())).join(", ");
+    out::data(&format!("{}The cluster is removed from {names}.", sheet.text))
+}
