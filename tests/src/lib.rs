@@ -1,6 +1,6 @@
 //! Fixtures that the end-to-end tests in `tests/` share.
 
-pub mod bare_hosts;
+pub mod booted;
 pub mod cloud;
 pub mod emulator;
 mod folder;

@@ -7,7 +7,6 @@ mod guest;
 mod migration;
 mod native;
 mod reload;
-mod setup;
 mod site;
 mod witness;
 
@@ -42,7 +41,6 @@ real_server = [{ address = "192.168.1.50:80" }]
 fn main() -> Result<()> {
     leasehold_lab::sweep();
     match &std::env::args().collect::<Vec<_>>()[..] {
-        [_, part, packages] if part == "setup" => setup::run(Path::new(packages)),
         [_, part, packages] if part == "witness" => witness::run(Path::new(packages)),
         [_, part, packages] if part == "arbiter" => arbiter::run(Path::new(packages)),
         [_, part, packages] if part == "migration" => migration::run(Path::new(packages)),

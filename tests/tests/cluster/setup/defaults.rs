@@ -1,21 +1,14 @@
 //! `init` and `join` find the host's name and address.
 
-use leasehold_lab::{Result, find_binary};
+use leasehold_lab::Result;
+use leasehold_tests::booted::BootedHosts;
 use leasehold_tests::examples;
-
-use super::start;
 
 #[test]
 fn the_line_that_token_create_shows_joins_another_host() -> Result<()> {
-    let site = start("ds1 ds2 ds3")?;
-    let units = leasehold_tests::root().join("node/systemd");
-    let install = format!(
-        "ln -s {} /usr/bin/leasehold; cp {}/* /usr/lib/systemd/system",
-        find_binary()?.display(),
-        units.display()
-    );
+    let site = BootedHosts::start("ds1 ds2 ds3")?;
+    site.install("ds1 ds2 ds3");
     for name in ["ds1", "ds2", "ds3"] {
-        site.on(name, &install);
         site.on(name, "ip link add other up type bridge; ip link add port up master other type veth; ip link set veth0 up");
     }
     let blocks = examples("cluster-file.md", "sh");

@@ -4,10 +4,10 @@ use std::fs;
 
 use leasehold_lab::cluster::SOON;
 use leasehold_lab::site::LATER;
-use leasehold_lab::{Result, Signal, until};
-use leasehold_tests::bare_hosts::BareHosts;
+use leasehold_lab::{Process, Result, Signal, until};
+use leasehold_tests::booted::BootedHosts;
 
-use super::{SERVED, THREE, start, traces, wait_until_served_by};
+use super::{SERVED, THREE, traces, wait_until_served_by};
 
 const AGAIN: &str = "run the same command again to finish";
 
@@ -21,26 +21,39 @@ fn assert_ends_with_one_error(output: &str, step: &str, words: &str) {
     );
 }
 
-/// Sends `signal` to `setup` and its ssh processes, while ds2 runs `systemctl VERB`.
-fn signal_during(site: &BareHosts, verb: &str, signal: Signal) -> Result<String> {
-    let (ds2, hook) = (site.host("ds2"), format!("/etc/lab/before-{verb}"));
-    site.on(
-        "ds2",
-        &format!("echo ': >/run/reached; while [ -e {hook} ]; do sleep 0.1; done; exit 1' >{hook}"),
-    );
+/// systemd runs this generator at each `daemon-reload`, which `systemctl enable` includes.
+const GENERATOR: (&str, &str) = (
+    "/etc/systemd/system-generators/hold",
+    "#!/bin/sh\n: >/run/held\nwhile [ -e /run/held ]; do sleep 0.1; done\n",
+);
+
+/// Runs `setup` until systemd on ds2 is in a reload, and then calls `interrupt`. That call of
+/// `systemctl` fails. Returns the output.
+fn interrupt_in_reload(site: &BootedHosts, interrupt: impl FnOnce(&Process)) -> Result<String> {
+    let ds2 = site.host("ds2");
+    let (path, script) = GENERATOR;
+    ds2.write(path, script);
     let setup = site.spawn(&format!("exec {THREE} >/run/interrupted 2>&1"))?;
-    until("the step on ds2", LATER, || fs::remove_file(ds2.file("/run/reached")).ok())?;
-    setup.kill(signal)?;
-    setup.signal_tree(signal);
+    until("the step on ds2", LATER, || ds2.file("/run/held").exists().then_some(()))?;
+    interrupt(&setup);
     assert!(!setup.wait(SOON)?.success());
-    fs::remove_file(ds2.file(hook)).expect("the hook");
-    Ok(fs::read_to_string(site.desk.file("/run/interrupted")).expect("the output"))
+    ds2.run("kill -KILL $(pgrep -x systemctl)");
+    for file in [path, "/run/held"] {
+        fs::remove_file(ds2.file(file)).expect("the generator's file");
+    }
+    Ok(site.desk.read("/run/interrupted"))
+}
+
+/// Signals `setup`, and then its ssh processes.
+fn signal(setup: &Process, signal: Signal) {
+    assert_ne!(setup.signal_some(&setup.children_running("setup"), signal), [0; 0]);
+    setup.signal_some(&setup.children(), signal);
 }
 
 #[test]
 fn after_an_interruption_of_each_step_the_same_command_finishes() -> Result<()> {
-    let site = start("ds1 ds2 ds3")?;
-    let output = signal_during(&site, "daemon-reload", Signal::SIGINT)?;
+    let site = BootedHosts::start("ds1 ds2 ds3")?;
+    let output = interrupt_in_reload(&site, |setup| signal(setup, Signal::SIGINT))?;
     assert_ends_with_one_error(&output, "installing Leasehold", "leasehold: interrupted");
 
     // A dangling link is no file to the survey, and no file may replace it.
@@ -54,18 +67,12 @@ fn after_an_interruption_of_each_step_the_same_command_finishes() -> Result<()> 
         secrets.push(site.on("ds3", "cat /etc/leasehold/secret"));
     }
 
-    site.on(
-        "ds2",
-        "echo 'rm /etc/lab/before-enable; kill -KILL $PPID; exit' >/etc/lab/before-enable",
-    );
-    assert_ends_with_one_error(
-        &site.attempt(THREE).text,
-        "starting Leasehold on ds1, ds2, ds3",
-        "ds2: ",
-    );
-    assert!(
-        signal_during(&site, "enable", Signal::SIGKILL)?.ends_with("starting Leasehold on ds2\n")
-    );
+    let output = interrupt_in_reload(&site, |_| {
+        site.on("ds2", "kill -KILL $(ps -o ppid= -C systemctl)");
+    })?;
+    assert_ends_with_one_error(&output, "starting Leasehold on ds1, ds2, ds3", "ds2: ");
+    let output = interrupt_in_reload(&site, |setup| signal(setup, Signal::SIGKILL))?;
+    assert!(output.ends_with("starting Leasehold on ds2\n"), "{output}");
 
     assert!(site.run(THREE).contains(SERVED));
     wait_until_served_by(&site, "ds1")?;

@@ -1,17 +1,16 @@
-//! `leasehold setup`, over real ssh. A script stands in for systemd; `.ci/system/installed` has the real one.
+//! `leasehold setup`, over ssh, on hosts with a real systemd.
 
 mod defaults;
 mod interruptions;
 mod refusals;
 
-use std::fs;
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
 use leasehold_lab::cluster::SOON;
-use leasehold_lab::{Result, Returns, find_binary, until};
-use leasehold_tests::bare_hosts::BareHosts;
-use leasehold_tests::{examples, root};
+use leasehold_lab::{Result, Returns, until};
+use leasehold_tests::booted::BootedHosts;
+use leasehold_tests::examples;
 
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
 
@@ -19,17 +18,20 @@ const THREE: &str = "leasehold setup ds1 ds2 ds3 --vip 192.168.1.100 --yes";
 
 const SERVED: &str = "OK: 1 of 1 instances served; survives 1 more failure";
 
-/// Lists all that `setup` may leave, with checksums and the daemons' process ids.
-const TRACES: &str = "find /usr/bin/leasehold /usr/lib/systemd/system/leasehold* /etc/leasehold \
-    /usr/lib/sysctl.d/*leasehold* /etc/lab/leasehold* /run/leasehold*.pid -type f \
-    -exec cksum {} + 2>/dev/null | sort -k 3; ls -d /var/lib/leasehold* 2>/dev/null || true";
-
-fn start(names: &str) -> Result<BareHosts> {
-    BareHosts::start(names, &find_binary()?)
-}
-
-fn traces(site: &BareHosts, names: &str) -> String {
-    names.split(' ').map(|name| site.on(name, TRACES)).collect()
+/// All that `setup` has left on the hosts: each changed file with its checksum, and each daemon's
+/// process id. The daemons' own data are left out.
+fn traces(site: &BootedHosts, names: &str) -> String {
+    let of_host = |name| {
+        let mut files = site.host(name).changed_files();
+        files.retain(|path| !path.starts_with("/var/lib/leasehold/"));
+        let commands = format!(
+            "for path in {}; do if [ -f $path ]; then cksum $path; else echo $path; fi; done
+             pgrep -x leasehold || true",
+            files.join(" ")
+        );
+        site.on(name, &commands)
+    };
+    names.split(' ').map(of_host).collect()
 }
 
 /// The first line of a page that runs `setup` with `option`.
@@ -40,7 +42,7 @@ fn command_of(page: &str, option: &str) -> String {
 }
 
 #[track_caller]
-fn run_within_a_minute(site: &BareHosts, command: &str) -> String {
+fn run_within_a_minute(site: &BootedHosts, command: &str) -> String {
     let begun = Instant::now();
     let output = site.run(command);
     eprintln!("$ {command}\n{output}({:.1?})", begun.elapsed());
@@ -48,13 +50,14 @@ fn run_within_a_minute(site: &BareHosts, command: &str) -> String {
     output
 }
 
-fn wait_until_served_by(site: &BareHosts, name: &str) -> Result<()> {
-    site.lan.observe(&site.desk, &[VIP])?.wait_for(VIP, Some(site.mac(name)?), SOON).map(drop)
+fn wait_until_served_by(site: &BootedHosts, name: &str) -> Result<()> {
+    site.observe(&[VIP])?.wait_for(VIP, Some(site.host(name).mac()), SOON).map(drop)
 }
 
 #[test]
 fn three_bare_hosts_serve_a_vip_and_a_second_run_changes_nothing() -> Result<()> {
-    let (site, all) = (start("ds1 ds2 ds3")?, "ds1 ds2 ds3");
+    let all = "ds1 ds2 ds3";
+    let site = BootedHosts::start(all)?;
     let command = command_of("getting-started.md", "--vip");
     let plan = site.run(&format!("{command} --dry-run"));
     let file = examples("getting-started.md", "toml").remove(0);
@@ -73,7 +76,8 @@ fn three_bare_hosts_serve_a_vip_and_a_second_run_changes_nothing() -> Result<()>
         files,
         "600 /etc/leasehold/cluster.toml\n600 /etc/leasehold/secret\n/var/lib/leasehold\n"
     );
-    assert_eq!(site.run("ls -A /run | grep -v -e output -e lock -e netns || true"), "");
+    assert_eq!(site.desk.changed_files(), [""; 0]);
+    assert_eq!(site.run("find /tmp -name '*leasehold*' -o -name '.tmp*'"), "");
 
     // The change and the failover of the page.
     site.on("ds3", "EDITOR=\"sed -i '\\$a director.ds2.priority = 200'\" leasehold edit");
@@ -81,43 +85,47 @@ fn three_bare_hosts_serve_a_vip_and_a_second_run_changes_nothing() -> Result<()>
     let before = traces(&site, all);
     assert!(site.run(&command).contains("nothing changed"));
     assert_eq!(traces(&site, all), before);
-    let observer = site.lan.observe(&site.desk, &[VIP])?;
-    observer.wait_for(VIP, Some(site.mac("ds2")?), SOON)?;
-    site.on("ds2", "kill -KILL $(cat /run/leasehold.pid)");
-    observer.wait_for(VIP, Some(site.mac("ds1")?), SOON)?;
-    assert_eq!(observer.stop()?.duplicates(VIP, Returns::AtMost(0)), []);
-    Ok(())
+    let observer = site.observe(&[VIP])?;
+    observer.wait_for(VIP, Some(site.host("ds2").mac()), SOON)?;
+    site.on("ds2", &examples("getting-started.md", "sh")[1]);
+    observer.wait_for(VIP, Some(site.host("ds1").mac()), SOON)?;
+    observer.wait_for(VIP, Some(site.host("ds2").mac()), SOON)?;
+    assert_eq!(observer.stop()?.duplicates(VIP, Returns::AtMost(1)), []);
+
+    // The daemons start at boot.
+    site.host("ds2").power_off()?;
+    wait_until_served_by(&site, "ds1")?;
+    site.host("ds2").boot()?;
+    wait_until_served_by(&site, "ds2")?;
+    site.host("ds2").reboot()?;
+    wait_until_served_by(&site, "ds2")
 }
 
 #[test]
 fn a_pair_and_a_witness_get_a_package_by_sudo() -> Result<()> {
-    let site = start("ds1 ds2 web1")?;
-    site.run(&format!(
-        "mkdir -p deb/DEBIAN; install -D leasehold deb/usr/bin/leasehold
-         install -D -m 644 -t deb/usr/lib/systemd/system {}/*
-         printf 'Package: leasehold\\nVersion: 1\\nArchitecture: all\\nMaintainer: t\\nDescription: t\\n' >deb/DEBIAN/control
-         dpkg-deb -Znone --build deb leasehold.deb
-         sed -i '1i User admin' /var/lib/operator/.ssh/config",
-        root().join("node/systemd").display()
-    ));
+    let site = BootedHosts::start("ds1 ds2 web1")?;
+    site.desk.write("/root/.ssh/config", "User admin\n");
     // A folder with another purpose is not taken for a witness.
-    site.on("root@web1", "mkdir -p /etc/leasehold/webhook; echo x >/etc/leasehold/webhook/secret");
+    site.on("web1", "mkdir -p /etc/leasehold/webhook; echo x >/etc/leasehold/webhook/secret");
     let command = command_of("witness.md", "--witness");
     let output = run_within_a_minute(&site, &format!("{command} --package leasehold.deb --yes"));
     assert!(output.contains("install leasehold.deb") && output.contains(SERVED), "{output}");
     wait_until_served_by(&site, "ds1")?;
-    let on_witness = |commands| site.on("root@web1", commands);
+    let on_witness = |commands| site.on("web1", commands);
     assert_eq!(on_witness("dpkg -S /usr/bin/leasehold"), "leasehold: /usr/bin/leasehold\n");
     assert!(on_witness("cat /etc/leasehold/ds1/secret").starts_with("witness-"));
     assert!(!on_witness("cat /etc/leasehold/ds1/cluster.toml").contains("instance"));
     // Commands find the only witness.
     assert!(on_witness("leasehold status").contains(SERVED));
+    assert_eq!(on_witness("systemctl is-enabled leasehold-witness@ds1"), "enabled\n");
 
     let careful = "leasehold setup careful@ds1 ds2 --witness web1 --vip 192.168.1.100";
     refusals::assert_refused(&site, careful, "careful@ds1: sudo wants a password");
     let typed = site.run(&format!(
-        "asked() {{ until [ $(grep -c \"sudo's password\" /run/output) = $1 ]; do sleep 0.1; done; }}
-         {{ asked 1; echo wrong; asked 2; echo open sesame; }} | script -qec '{careful}' /dev/null"
+        "asked() {{ until [ $(grep -c \"sudo's password\" screen) = $1 ]; do sleep 0.1; done; }}
+         : >screen
+         {{ asked 1; echo wrong; asked 2; echo open sesame; }} | script -qec '{careful}' /dev/null >screen
+         cat screen"
     ));
     assert!(typed.contains("nothing changed") && !typed.contains("sesame"), "{typed}");
     Ok(())
@@ -125,20 +133,14 @@ fn a_pair_and_a_witness_get_a_package_by_sudo() -> Result<()> {
 
 #[test]
 fn a_finished_file_is_set_up_from_a_host_that_cannot_log_in_to_itself() -> Result<()> {
-    let site = start("ds1 ds2 ds3")?;
+    let site = BootedHosts::start("ds1 ds2 ds3")?;
     let file = format!("# ours\n{}", examples("cluster-file.md", "toml")[0]);
-    fs::write(site.host("ds2").file("/run/cluster.toml"), &file).expect("a file");
-    site.give_ssh_settings(site.host("ds2"))?;
     // The file's witness has the address of ds3, and no name that ssh knows.
-    let output = site.on(
-        "ds2",
-        &format!(
-            "sed -i -e '/Host web1/,+1d' -e '1i Host ds2\\n PubkeyAuthentication no\\nHost *' ~/.ssh/config
-             cp {} /usr/bin/leasehold; {} --yes",
-            find_binary()?.display(),
-            command_of("cluster-file.md", ".toml")
-        ),
-    );
+    let ds2 = site.host("ds2");
+    ds2.write("/root/cluster.toml", &file);
+    ds2.write("/root/.ssh/config", "Host ds2\n PubkeyAuthentication no\n");
+    ds2.copy(&site.packages.binary(), "/usr/bin/leasehold");
+    let output = ds2.run(&format!("{} --yes", command_of("cluster-file.md", ".toml")));
     assert!(output.contains("install the units") && output.contains(SERVED), "{output}");
     assert_eq!(site.on("ds1", "cat /etc/leasehold/cluster.toml"), file);
     wait_until_served_by(&site, "ds1")
@@ -146,7 +148,7 @@ fn a_finished_file_is_set_up_from_a_host_that_cannot_log_in_to_itself() -> Resul
 
 #[test]
 fn from_keepalived_ends_in_the_rehearsal_and_runs_no_script() -> Result<()> {
-    let site = start("ds1 ds2 web1")?;
+    let site = BootedHosts::start("ds1 ds2 web1")?;
     for (name, priority) in [("ds1", 100), ("ds2", 150)] {
         let commands = format!(
             "mkdir -p /etc/keepalived/conf.d; cd /etc/keepalived
@@ -163,7 +165,7 @@ fn from_keepalived_ends_in_the_rehearsal_and_runs_no_script() -> Result<()> {
     let taken = "leasehold setup ds1 ds2 --witness web1 --vip 192.168.1.100 --yes";
     refusals::assert_refused(&site, taken, "192.168.1.100 is in use: ds2 has it");
 
-    let observer = site.lan.observe(&site.desk, &[VIP])?;
+    let observer = site.observe(&[VIP])?;
     let command = format!("{} --yes", command_of("migrating.md", "--from-keepalived"));
     let output = run_within_a_minute(&site, &command);
     for words in ["keepalived has it on ds2", "Scripts that have not run", "allow-scripts"] {
@@ -173,7 +175,7 @@ fn from_keepalived_ends_in_the_rehearsal_and_runs_no_script() -> Result<()> {
     assert!(site.run(&command).contains("Scripts that have not run"));
     assert_eq!(site.on("ds1", "leasehold history"), history);
     let macs = Vec::from_iter(observer.stop()?.reply_runs(VIP).iter().map(|run| run.mac));
-    assert_eq!(macs, [site.mac("ds2")?]);
+    assert_eq!(macs, [site.host("ds2").mac()]);
 
     site.on("ds1", "leasehold migrate allow-scripts; leasehold migrate switch");
     assert!(site.run(&command).contains(SERVED));

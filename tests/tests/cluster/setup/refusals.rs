@@ -1,13 +1,12 @@
 //! Hosts that `setup` must refuse: with one line, and before it has changed any.
 
 use leasehold_lab::Result;
-use leasehold_tests::bare_hosts::BareHosts;
-use leasehold_tests::recipes::firewall::{Firewall, Kind};
+use leasehold_tests::booted::BootedHosts;
 
-use super::{SERVED, THREE, start, traces};
+use super::{SERVED, THREE, traces};
 
 #[track_caller]
-pub(super) fn assert_refused(site: &BareHosts, command: &str, words: &str) {
+pub(super) fn assert_refused(site: &BootedHosts, command: &str, words: &str) {
     let outcome = site.attempt(command);
     let lines = Vec::from_iter(outcome.text.lines().filter(|line| !line.starts_with("checking ")));
     eprintln!("{}", lines.join("\n"));
@@ -20,15 +19,12 @@ pub(super) fn assert_refused(site: &BareHosts, command: &str, words: &str) {
 
 #[test]
 fn a_host_that_cannot_take_part_is_named_and_nothing_is_changed() -> Result<()> {
-    let site = start("ds1 ds2 ds3")?;
-    assert_refused(
-        &site,
-        &THREE.replace("ds3", "web1"),
-        "web1: ssh: connect to host 192.168.1.184",
-    );
-    site.run("mv /var/lib/operator/.ssh/known_hosts .");
-    assert_refused(&site, &format!("setsid -w {THREE}"), "ds1: Host key verification failed");
-    site.run("mv known_hosts /var/lib/operator/.ssh");
+    let site = BootedHosts::start("ds1 ds2 ds3")?;
+    site.desk.append("/etc/hosts", "192.168.1.184 web1\n");
+    assert_refused(&site, &THREE.replace("ds3", "web1"), "web1: ssh: connect to host web1");
+    site.run("mv /etc/ssh/ssh_known_hosts .");
+    assert_refused(&site, THREE, "ds1: Host key verification failed");
+    site.run("mv ssh_known_hosts /etc/ssh");
     assert_refused(&site, &THREE.replace("ds3", "192.168.1.181"), "named twice");
 
     for protocol in ["tcp", "udp"] {
@@ -39,11 +35,12 @@ fn a_host_that_cannot_take_part_is_named_and_nothing_is_changed() -> Result<()> 
         assert_refused(&site, THREE, &words);
         site.on("ds3", "nft delete table inet own");
     }
-    let listener = site.host("ds2").enter(|| std::net::TcpListener::bind("0.0.0.0:7400"))?;
+    let listener =
+        site.host("ds2").network().enter(|| std::net::TcpListener::bind("0.0.0.0:7400"))?;
     assert_refused(&site, THREE, "ds2: another program listens on 192.168.1.182:7400");
     drop(listener);
 
-    let desk = site.lan.port(&site.desk)?.mac;
+    let desk = site.desk.mac();
     assert_refused(&site, &THREE.replace(".100", ".50"), &format!("in use: {desk} answers"));
     site.run("echo no >leasehold.deb");
     assert_refused(
@@ -62,20 +59,12 @@ fn a_host_that_cannot_take_part_is_named_and_nothing_is_changed() -> Result<()> 
 
 #[test]
 fn a_firewall_is_opened_only_when_told() -> Result<()> {
-    let site = start("ds1 ds2 ds3")?;
-    let mut firewalls = Vec::new();
-    for (name, kind, program) in
-        [("ds2", Kind::Firewalld, "firewall-cmd"), ("ds3", Kind::Ufw, "ufw")]
-    {
-        let firewall = Firewall::start(kind, site.host(name))?;
-        if kind == Kind::Ufw {
-            firewall.run("ufw allow 22")?;
-        }
-        let bus = firewall.run("pgrep -x dbus-daemon --ns $$ --nslist net")?;
-        let wrapper = format!("#!/bin/sh\nexec chroot /proc/{}/root {program} \"$@\"", bus.trim());
-        site.on(name, &format!("echo '{wrapper}' | install /dev/stdin /usr/sbin/{program}"));
-        firewalls.push(firewall);
-    }
+    let site = BootedHosts::start("ds1 ds2 ds3")?;
+    site.host("ds2").install_spare("firewalld");
+    site.host("ds2").wait_for("firewall-cmd --state");
+    site.on("ds2", "firewall-cmd --add-port=7400/tcp --add-port=7400/udp");
+    site.host("ds3").install_spare("ufw");
+    site.on("ds3", "ufw allow 22; ufw allow 7400; ufw --force enable");
     // The firewalls admit the usual port.
     let command = format!("{THREE} --port 7401");
     assert_refused(
@@ -88,6 +77,6 @@ fn a_firewall_is_opened_only_when_told() -> Result<()> {
         output.contains("opening the port in ufw on ds3") && output.contains(SERVED),
         "{output}"
     );
-    assert!(firewalls[0].run("firewall-cmd --permanent --list-ports")?.contains("7401/udp"));
+    assert!(site.on("ds2", "firewall-cmd --permanent --list-ports").contains("7401/udp"));
     Ok(())
 }
