@@ -67,7 +67,7 @@ fn every_member_reports_who_moved_a_vip_and_why_even_after_a_restart() -> Result
     let (lost, other) = (name(&cluster, holder), (holder + 1) % 3);
     Fault::KillAll.inject(&cluster, INSTANCE, holder)?;
     let cause = format!("the lease expired; {lost} was last seen at");
-    let expired = wait_for_event(&cluster, other, &["(down for about ", &cause])?;
+    let expired = wait_for_event(&cluster, other, &["(down for at most ", &cause])?;
     assert!(expired["silent_ms"].as_u64() >= Some(900), "a ttl at least: {expired}");
     wait_for_event(&cluster, other, &[&format!("{lost} is unreachable")])?;
     wait_for_metric(&cluster, other, r#"leasehold_moves_total{cause="expired"}"#, 1.0..)?;

@@ -14,9 +14,10 @@ const INSTANCE: &str = "VI_1";
 
 const ENDPOINT: &str = "service";
 
-/// The priorities of the first director, and of the others.
-const PRIORITIES: [Option<u8>; 2] = [Some(150), Some(100)];
-const PRIORITIES_OF_0_5: [Option<u8>; 2] = [Some(150), None];
+const FIRST_PRIORITY: u8 = 150;
+
+/// The priority of the other directors. 0.5.0 wrote none.
+const OTHERS_PRIORITY: &str = "priority = 100\n";
 
 #[derive(Clone, Debug)]
 pub(super) struct File {
@@ -57,18 +58,12 @@ impl File {
         let places = place_vips(wanted, hosts, choices)?;
         let addresses = Vec::from_iter(wanted.iter().map(|vip| vip.address));
         let vrid = choices.vrid.unwrap_or_else(|| free_vrid(&addresses, hosts));
-        let members = members(hosts, &addresses, choices)?;
-        let url = choices.track.as_deref();
-        let with =
-            |priorities| parse(members.clone() + &instance(hosts, &places, vrid, url, priorities));
-        // An interrupted run of that version is finished with its own file.
-        let earlier = with(PRIORITIES_OF_0_5)?;
+        let instance = instance(hosts, &places, vrid, choices.track.as_deref());
+        let text = members(hosts, &addresses, choices)? + &instance;
+        // An interrupted run of 0.5.0 is finished with its own file.
+        let earlier = parse(text.replacen(&format!("\n{OTHERS_PRIORITY}"), "\n", 1))?;
         let mut found = hosts.iter().filter_map(|host| host.facts.director.parsed_file());
-        if found.any(|file| file.says_the_same_as(&earlier)) {
-            Ok(earlier)
-        } else {
-            with(PRIORITIES)
-        }
+        if found.any(|file| file.says_the_same_as(&earlier)) { Ok(earlier) } else { parse(text) }
     }
 
     pub(super) fn lists(&self, member: &ListedMember) -> bool {
@@ -185,7 +180,6 @@ fn instance(
     VipPlaces { vips, interfaces }: &VipPlaces,
     vrid: u8,
     url: Option<&str>,
-    priorities: [Option<u8>; 2],
 ) -> String {
     let quoted = |text: &str| toml::Value::from(text).to_string();
     let mut text = format!("[instance.{INSTANCE}]\nvirtual_router_id = {vrid}\n");
@@ -203,10 +197,9 @@ fn instance(
     for (nth, ((_, name), interface)) in named.zip(interfaces).enumerate() {
         let is_bare = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));
         let key = if is_bare { name } else { quoted(&name) };
-        if let Some(priority) = priorities[nth.min(1)] {
-            let _ = writeln!(text, "director.{key}.priority = {priority}");
-        }
-        if *interface != interfaces[0] {
+        if nth == 0 {
+            let _ = writeln!(text, "{OTHERS_PRIORITY}director.{key}.priority = {FIRST_PRIORITY}");
+        } else if *interface != interfaces[0] {
             let _ = writeln!(text, "director.{key}.interface = {}", quoted(interface));
         }
     }

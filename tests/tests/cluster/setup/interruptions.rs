@@ -12,7 +12,7 @@ use super::{SERVED, THREE, traces, wait_until_served_by};
 const AGAIN: &str = "run the same command again to finish";
 
 #[track_caller]
-fn assert_ends_with_one_error(output: &str, step: &str, words: &str) {
+pub(super) fn assert_ends_with_one_error(output: &str, step: &str, words: &str) {
     let [.., last_step, error] = Vec::from_iter(output.lines())[..] else { panic!("{output}") };
     eprintln!("{error}");
     assert!(
@@ -27,33 +27,39 @@ const GENERATOR: (&str, &str) = (
     "#!/bin/sh\n: >/run/held\nwhile [ -e /run/held ]; do sleep 0.1; done\n",
 );
 
-/// Runs `setup` until systemd on ds2 is in a reload, and then calls `interrupt`. That call of
-/// `systemctl` fails. Returns the output.
-fn interrupt_in_reload(site: &BootedHosts, interrupt: impl FnOnce(&Process)) -> Result<String> {
-    let ds2 = site.host("ds2");
+/// Runs `command` until systemd on the host `name` is in a reload, and then calls `interrupt`. That
+/// call of `systemctl` fails. Returns the output.
+pub(super) fn interrupt_in_reload(
+    site: &BootedHosts,
+    (command, name): (&str, &str),
+    interrupt: impl FnOnce(&Process),
+) -> Result<String> {
+    let host = site.host(name);
     let (path, script) = GENERATOR;
-    ds2.write(path, script);
-    let setup = site.spawn(&format!("exec {THREE} >/run/interrupted 2>&1"))?;
-    until("the step on ds2", LATER, || ds2.file("/run/held").exists().then_some(()))?;
-    interrupt(&setup);
-    assert!(!setup.wait(SOON)?.success());
-    ds2.run("kill -KILL $(pgrep -x systemctl)");
+    host.write(path, script);
+    let running = site.spawn(&format!("exec {command} >/run/interrupted 2>&1"))?;
+    until("the step on that host", LATER, || host.file("/run/held").exists().then_some(()))?;
+    interrupt(&running);
+    assert!(!running.wait(SOON)?.success());
+    host.run("kill -KILL $(pgrep -x systemctl)");
     for file in [path, "/run/held"] {
-        fs::remove_file(ds2.file(file)).expect("the generator's file");
+        fs::remove_file(host.file(file)).expect("the generator's file");
     }
+    fs::remove_dir(host.file(path).with_file_name("")).expect("the generator's folder");
     Ok(site.desk.read("/run/interrupted"))
 }
 
-/// Signals `setup`, and then its ssh processes.
-fn signal(setup: &Process, signal: Signal) {
-    assert_ne!(setup.signal_some(&setup.children_running("setup"), signal), [0; 0]);
-    setup.signal_some(&setup.children(), signal);
+/// Signals the command, and then its ssh processes.
+pub(super) fn signal(command: &Process, signal: Signal) {
+    let own = ["setup", "upgrade", "uninstall"].map(|word| command.children_running(word));
+    assert_ne!(command.signal_some(&own.concat(), signal), [0; 0]);
+    command.signal_some(&command.children(), signal);
 }
 
 #[test]
 fn after_an_interruption_of_each_step_the_same_command_finishes() -> Result<()> {
     let site = BootedHosts::start("ds1 ds2 ds3")?;
-    let output = interrupt_in_reload(&site, |setup| signal(setup, Signal::SIGINT))?;
+    let output = interrupt_in_reload(&site, (THREE, "ds2"), |setup| signal(setup, Signal::SIGINT))?;
     assert_ends_with_one_error(&output, "installing Leasehold", "leasehold: interrupted");
 
     // A dangling link is no file to the survey, and no file may replace it.
@@ -67,11 +73,12 @@ fn after_an_interruption_of_each_step_the_same_command_finishes() -> Result<()> 
         secrets.push(site.on("ds3", "cat /etc/leasehold/secret"));
     }
 
-    let output = interrupt_in_reload(&site, |_| {
+    let output = interrupt_in_reload(&site, (THREE, "ds2"), |_| {
         site.on("ds2", "kill -KILL $(ps -o ppid= -C systemctl)");
     })?;
     assert_ends_with_one_error(&output, "starting Leasehold on ds1, ds2, ds3", "ds2: ");
-    let output = interrupt_in_reload(&site, |setup| signal(setup, Signal::SIGKILL))?;
+    let output =
+        interrupt_in_reload(&site, (THREE, "ds2"), |setup| signal(setup, Signal::SIGKILL))?;
     assert!(output.ends_with("starting Leasehold on ds2\n"), "{output}");
 
     assert!(site.run(THREE).contains(SERVED));

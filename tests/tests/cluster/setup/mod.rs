@@ -1,16 +1,22 @@
-//! `leasehold setup`, over ssh, on hosts with a real systemd.
+//! `leasehold setup`, `upgrade` and `uninstall`, over ssh, on hosts with a real systemd.
 
+mod additions;
 mod defaults;
 mod interruptions;
+mod logins;
 mod refusals;
+mod services;
+mod uninstall;
+mod upgrade;
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
 use leasehold_lab::cluster::SOON;
-use leasehold_lab::{Result, Returns, until};
+use leasehold_lab::{Observer, Result, Returns, until};
 use leasehold_tests::booted::BootedHosts;
 use leasehold_tests::examples;
+use leasehold_tests::{assert_outages_below, longest_outage};
 
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
 
@@ -34,11 +40,11 @@ fn traces(site: &BootedHosts, names: &str) -> String {
     names.split(' ').map(of_host).collect()
 }
 
-/// The first line of a page that runs `setup` with `option`.
-fn command_of(page: &str, option: &str) -> String {
+/// The first line of a page that runs Leasehold, and has `word`.
+fn command_of(page: &str, word: &str) -> String {
     let blocks = examples(page, "sh").concat();
-    let mut lines = blocks.lines().filter(|line| line.starts_with("leasehold setup"));
-    lines.find(|line| line.contains(option)).expect("the page's command").to_owned()
+    let mut lines = blocks.lines().filter(|line| line.starts_with("leasehold "));
+    lines.find(|line| line.contains(word)).expect("the page's command").to_owned()
 }
 
 #[track_caller]
@@ -51,7 +57,27 @@ fn run_within_a_minute(site: &BootedHosts, command: &str) -> String {
 }
 
 fn wait_until_served_by(site: &BootedHosts, name: &str) -> Result<()> {
-    site.observe(&[VIP])?.wait_for(VIP, Some(site.host(name).mac()), SOON).map(drop)
+    observe_from(site, name).map(drop)
+}
+
+/// Starts to observe the VIP, which `name` serves.
+fn observe_from(site: &BootedHosts, name: &str) -> Result<Observer> {
+    let observer = site.observe(&[VIP])?;
+    observer.wait_for(VIP, Some(site.host(name).mac()), SOON)?;
+    Ok(observer)
+}
+
+/// Asserts that no two directors answered, and that the VIP was never down for long.
+fn assert_served_throughout(observer: Observer, returns: usize) -> Result<()> {
+    let seen = observer.stop()?;
+    let holders = seen.reply_runs(VIP).len();
+    eprintln!(
+        "{holders} holders in turn; the longest outage and pause: {:.1?}",
+        longest_outage(&seen)
+    );
+    assert_eq!(seen.duplicates(VIP, Returns::AtMost(returns)), []);
+    assert_outages_below(&seen, 0, Duration::from_secs(1));
+    Ok(())
 }
 
 #[test]
@@ -85,8 +111,7 @@ fn three_bare_hosts_serve_a_vip_and_a_second_run_changes_nothing() -> Result<()>
     let before = traces(&site, all);
     assert!(site.run(&command).contains("nothing changed"));
     assert_eq!(traces(&site, all), before);
-    let observer = site.observe(&[VIP])?;
-    observer.wait_for(VIP, Some(site.host("ds2").mac()), SOON)?;
+    let observer = observe_from(&site, "ds2")?;
     site.on("ds2", &examples("getting-started.md", "sh")[1]);
     observer.wait_for(VIP, Some(site.host("ds1").mac()), SOON)?;
     observer.wait_for(VIP, Some(site.host("ds2").mac()), SOON)?;

@@ -52,7 +52,7 @@ fn a_host_that_cannot_take_part_is_named_and_nothing_is_changed() -> Result<()> 
 
     site.run("leasehold setup ds3 --vip 192.168.1.101 --yes");
     let before = traces(&site, "ds1 ds2 ds3");
-    assert_refused(&site, THREE, "ds3 is a member of another cluster, which has ds3");
+    assert_refused(&site, THREE, "ds3 is in a cluster already, without 192.168.1.100");
     assert_eq!(traces(&site, "ds1 ds2 ds3"), before);
     Ok(())
 }
@@ -78,5 +78,10 @@ fn a_firewall_is_opened_only_when_told() -> Result<()> {
         "{output}"
     );
     assert!(site.on("ds2", "firewall-cmd --permanent --list-ports").contains("7401/udp"));
+
+    site.run("leasehold uninstall ds1 ds2 ds3 --confirm 192.168.1.100");
+    let open = site.on("ds2", "firewall-cmd --permanent --list-ports; firewall-cmd --list-ports");
+    let open = open + &site.on("ds3", "ufw status");
+    assert!(open.contains("7400") && !open.contains("7401"), "{open}");
     Ok(())
 }

@@ -37,9 +37,17 @@ fn each_new_member_gets_the_running_configuration_and_the_members_before_it() {
     assert_eq!(File::parse("", &plan.members[3].file).unwrap().config, running);
     assert_eq!(plan.members[2].steps, ALL);
     assert!(plan.members[3].steps.contains(&Step::LiftSandbox));
-    assert!(
-        warnings(&plan, &Goal::Vips(Vec::new()), &hosts).concat().contains("a priority, ds4 will")
-    );
+}
+
+#[test]
+fn a_director_that_would_rank_last_is_named() {
+    let mut hosts = pair_and_two_more();
+    let said =
+        |hosts: &[Host]| warnings(&add(hosts).unwrap(), &Goal::Vips(Vec::new()), hosts).concat();
+    assert_eq!(said(&hosts), "");
+    let config = hosts[0].facts.director.membership.as_mut().unwrap().config.as_mut().unwrap();
+    config.instances.get_mut("VI_1").unwrap().priority = None;
+    assert!(said(&hosts).contains("Without a priority, ds4 will"));
 }
 
 #[test]

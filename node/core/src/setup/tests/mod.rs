@@ -112,8 +112,7 @@ fn three_bare_hosts_get_the_file_of_the_manual() {
     let plan = usual(&bare(3)).unwrap();
     let file = "[cluster.directors]\nds1 = \"192.0.2.1\"\nds2 = \"192.0.2.2\"\nds3 = \"192.0.2.3\"\n\n\
                 [instance.VI_1]\nvirtual_router_id = 100\ninterface = \"eth0\"\n\
-                virtual_ipaddress = [\"192.0.2.100/24\"]\ndirector.ds1.priority = 150\n\
-                director.ds2.priority = 100\ndirector.ds3.priority = 100\n";
+                virtual_ipaddress = [\"192.0.2.100/24\"]\npriority = 100\ndirector.ds1.priority = 150\n";
     for member in &plan.members {
         assert_eq!((member.file.as_str(), &member.steps[..]), (file, &ALL[..]));
     }
@@ -339,9 +338,7 @@ fn keepaliveds_vip_is_no_members_address_and_stays_out_of_the_file() {
 fn an_interrupted_run_of_0_5_is_finished_with_its_own_file() {
     let mut hosts = bare(3);
     let text = usual(&hosts).unwrap().members.remove(0).file;
-    let earlier = String::from_iter(
-        text.split_inclusive('\n').filter(|it| !it.ends_with("priority = 100\n")),
-    );
+    let earlier = text.replace("priority = 100\n", "");
     hosts[1].facts.director.file = Some(earlier.clone());
     assert_eq!(usual(&hosts).unwrap().members[0].file, earlier);
 }

@@ -1,0 +1,115 @@
+//! `setup` for a service on the directors, and for keepalived's scripts.
+
+use leasehold_lab::cluster::SOON;
+use leasehold_lab::{Result, until};
+use leasehold_tests::booted::BootedHosts;
+
+use super::{SERVED, VIP, command_of, run_within_a_minute, wait_until_served_by};
+
+#[test]
+fn the_vip_comes_with_its_service_and_follows_it() -> Result<()> {
+    let site = BootedHosts::start("ds1 ds2 ds3")?;
+    let command = format!("{} --yes", command_of("getting-started.md", "--track"));
+    let output = run_within_a_minute(&site, &command);
+    assert!(output.contains("the service of VI_1 runs nowhere yet"), "{output}");
+    for name in ["ds3", "ds1"] {
+        site.on(name, "systemctl start nginx");
+        wait_until_served_by(&site, name)?;
+    }
+    site.on("ds1", "systemctl stop nginx");
+    wait_until_served_by(&site, "ds3")?;
+
+    // With a weight, the priorities that `setup` has given let the VIP move too.
+    let edit =
+        |line: &str| site.on("ds2", &format!("EDITOR=\"sed -i '{line}'\" leasehold edit --force"));
+    let named = "the weights can never move VI_1";
+    assert!(edit("/^url/a weight = -2").contains(named));
+    assert!(
+        site.on("ds2", "leasehold check; leasehold doctor || true").matches(named).count() == 2
+    );
+    wait_until_served_by(&site, "ds1")?;
+    assert!(!edit("s/-2$/-60/").contains(named));
+    wait_until_served_by(&site, "ds3")
+}
+
+/// keepalived's master is ds1. Its scripts write to a log below `/usr`.
+fn pair_with_role_scripts() -> Result<BootedHosts> {
+    let site = BootedHosts::start("ds1 ds2 web1")?;
+    for (name, id) in [("ds1", "main"), ("ds2", "backup")] {
+        let host = site.host(name);
+        host.write("/etc/keepalived/role", "#!/bin/sh\necho $1 >>/usr/local/roles.log\n");
+        host.write("/etc/default/keepalived", &format!("DAEMON_ARGS=\"-i {id}\"\n"));
+        host.write(
+            "/etc/keepalived/keepalived.conf",
+            &format!(
+                "global_defs {{\n script_user root\n}}
+                 vrrp_instance web {{\n interface eth0\n virtual_router_id 51\n@main priority 150
+                 notify_master \"/etc/keepalived/role master\"\n virtual_ipaddress {{\n {VIP}/24\n }}\n}}\n"
+            ),
+        );
+        host.run("systemctl enable --now keepalived");
+    }
+    let has_vip = |name| site.on(name, "ip address").contains(&format!("{VIP}/"));
+    until("keepalived's election", SOON, || (has_vip("ds1") && !has_vip("ds2")).then_some(()))?;
+    Ok(site)
+}
+
+#[test]
+fn imported_scripts_run_without_the_sandbox_until_the_cluster_is_removed() -> Result<()> {
+    let site = pair_with_role_scripts()?;
+    let output =
+        run_within_a_minute(&site, &format!("{} --yes", command_of("migrating.md", "setup")));
+    assert!(
+        output.contains("all of root's rights") && output.contains("rehearsal passes"),
+        "{output}"
+    );
+    assert!(site.on("ds1", "leasehold export").contains("director.ds1.priority = 150"));
+    assert!(site.on("ds1", "leasehold migrate switch").trim_end().ends_with(SERVED));
+    site.on("ds2", "rm -f /usr/local/roles.log");
+    site.host("ds1").power_off()?;
+    assert_eq!(site.host("ds2").wait_for("cat /usr/local/roles.log"), "master\n");
+    site.host("ds1").boot()?;
+
+    site.run("leasehold uninstall ds1 ds2 --witness web1 --confirm 192.168.1.100");
+    assert_eq!(
+        site.on("ds2", "ls /etc/systemd/system | grep -e keepalived -e leasehold || true"),
+        ""
+    );
+    site.on("ds2", "systemctl enable --now keepalived");
+    wait_until_served_by(&site, "ds2")
+}
+
+#[test]
+fn in_the_sandbox_the_rehearsal_objects_and_the_switch_names_the_failed_script() -> Result<()> {
+    let site = pair_with_role_scripts()?;
+    site.run(&format!("{} --yes", command_of("migrating.md", "setup")));
+    let restore = "rm -r /etc/systemd/system/leasehold.service.d; systemctl daemon-reload
+                   systemctl restart leasehold; leasehold wait";
+    site.on("ds1", restore);
+    site.on("ds2", restore);
+    let refused = site.host("ds1").attempt("leasehold migrate switch");
+    assert!(
+        !refused.succeeded && refused.text.contains("on ds1 and ds2, notify scripts"),
+        "{refused:?}"
+    );
+    site.on("ds2", "leasehold migrate lift-sandbox");
+    assert!(
+        site.host("ds1")
+            .attempt("leasehold migrate status")
+            .text
+            .contains("on ds1, notify scripts")
+    );
+    let output = site.on("ds1", "leasehold migrate switch --accept sandbox");
+    let last = output.lines().last().expect("a line");
+    assert!(
+        last.starts_with("warning: on ds1") && last.contains("/etc/keepalived/role"),
+        "{output}"
+    );
+
+    // The drop-in is no reason to start the unit.
+    site.on("ds2", "rm /etc/leasehold/cluster.toml; leasehold leave");
+    let skipped = "systemctl show -P ActiveState leasehold | grep -x inactive";
+    site.host("ds2").wait_for(skipped);
+    site.on("ds2", &format!("systemctl start leasehold; {skipped}"));
+    Ok(())
+}
