@@ -47,6 +47,10 @@ pub struct HostFacts {
     pub blocking_clusters: BTreeSet<String>,
     /// Whether `realserver up` has set it up.
     pub is_real_server: bool,
+    /// Whether the options of the director's unit have `--data-dir`.
+    pub has_other_data_dir: bool,
+    /// Whether the program runs a member outside Leasehold's units.
+    pub has_other_daemon: bool,
     pub firewall: Option<Firewall>,
     /// Why the host cannot be a director.
     pub director_obstacle: Option<String>,
@@ -165,6 +169,8 @@ pub struct RunningMember {
 pub struct Backup {
     pub cluster: String,
     pub text: String,
+    /// Whether it is a director's own file, which is saved beside the cluster's configuration.
+    pub is_extra: bool,
 }
 
 impl Unit {
@@ -233,7 +239,16 @@ impl Backup {
         let directors = units.iter().filter(|(unit, _)| *unit == Unit::Director);
         let file = directors.filter_map(|(_, facts)| facts.file.as_ref()).next();
         let text = exports.max().map(|(_, text)| text).or(file)?.clone();
-        Some(Self { cluster: cluster.to_owned(), text })
+        Some(Self { cluster: cluster.to_owned(), text, is_extra: false })
+    }
+
+    /// Adds the directors' files, which may have comments, and edits that were never reloaded.
+    pub(super) fn with_files(self, units: &[(Unit, &UnitFacts)]) -> Vec<Self> {
+        let directors = units.iter().filter(|(unit, _)| *unit == Unit::Director);
+        let mut texts = BTreeSet::from_iter(directors.filter_map(|(_, facts)| facts.file.clone()));
+        texts.remove(&self.text);
+        let extra = |text| Self { cluster: self.cluster.clone(), text, is_extra: true };
+        std::iter::once(self.clone()).chain(texts.into_iter().map(extra)).collect()
     }
 }
 

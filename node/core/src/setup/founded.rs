@@ -73,6 +73,12 @@ impl Founded {
             };
             let nth = nth.filter(agrees).ok_or_else(|| {
                 let ListedMember { name, address, role } = &member;
+                if joined.as_ref().is_some_and(|all| all.iter().all(|own| own.name != *name)) {
+                    return Refusal::new(
+                        format!("a cluster file lists the {role} {name}, which is no member"),
+                        "name its host in that role, or take it out of each host's file",
+                    );
+                }
                 Refusal::new(
                     format!(
                         "{} is in a cluster with the {role} {name} at {address}",

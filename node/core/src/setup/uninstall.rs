@@ -6,13 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use leasehold_model::Role;
 use leasehold_node_config::cluster_file::ListedMember;
 
 use super::addresses::list;
 use super::cluster_file::{File, vips_of};
-use super::{Backup, Host, Origin, Refusal, Unit, UnitFacts};
+use super::{Backup, Host, Origin, Refusal, SecretFacts, Unit, UnitFacts};
 
 const STOP_IT: &str = "stop it first";
+const BY_HAND: &str = "remove it by hand, as installing.md in the manual says";
 
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -20,6 +22,8 @@ pub struct Plan {
     pub cluster: Option<Cluster>,
     /// In the order of the hosts.
     pub removals: Vec<Removal>,
+    /// The members whose ports must not answer once all are stopped.
+    pub probed: Vec<ListedMember>,
 }
 
 #[derive(Clone, Debug)]
@@ -27,12 +31,17 @@ pub struct Cluster {
     /// `None` if the hosts have their files, but have founded nothing.
     pub id: Option<String>,
     pub members: Vec<ListedMember>,
+    /// Only files list these, as after an interrupted addition. Their hosts need not be named.
+    pub listed: Vec<ListedMember>,
     /// The members that the operator has declared off.
     pub off: Vec<ListedMember>,
     pub vips: Vec<IpAddr>,
     /// Whether keepalived has the VIPs, and keeps them.
     pub is_rehearsing: bool,
-    pub backup: Option<Backup>,
+    /// The configuration, and then the directors' files that differ from it.
+    pub backups: Vec<Backup>,
+    /// Those of the members' secrets.
+    fingerprints: BTreeSet<u64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -41,8 +50,8 @@ pub struct Removal {
     pub units: Vec<Unit>,
     /// It stops last, so that nothing fails over.
     pub holds_vips: bool,
-    /// The member's address, if no other cluster uses that port on this host.
-    pub address: Option<String>,
+    /// The host's member, unless another cluster uses its port here.
+    pub member: Option<ListedMember>,
     pub removes_program: bool,
     /// Why the host keeps its program.
     pub kept_for: Option<String>,
@@ -55,6 +64,23 @@ impl Cluster {
         let vip = self.vips.first().map(ToString::to_string);
         let names = Vec::from_iter(vip.into_iter().chain(self.id.clone()));
         if names.is_empty() { vec![self.members[0].name.clone()] } else { names }
+    }
+
+    /// Whether the unit has this cluster's data, or only files that were written for this cluster.
+    fn owns(&self, (host, unit, facts): (&Host, &Unit, &UnitFacts), hosts: &[Host]) -> bool {
+        if let Some(id) = facts.cluster() {
+            return Some(id) == self.id.as_deref();
+        }
+        let is_own = |secret: SecretFacts| self.fingerprints.contains(&secret.fingerprint);
+        match facts.file {
+            Some(_) => has_file_of(host, unit, facts, hosts) && facts.secret.is_none_or(is_own),
+            // An interrupted `setup` may have left only the secret.
+            None => facts.secret.is_some_and(|secret| {
+                !facts.is_active
+                    && is_own(secret)
+                    && secret.is_directors == (*unit == Unit::Director)
+            }),
+        }
     }
 }
 
@@ -71,20 +97,34 @@ impl Plan {
 /// # Errors
 /// Unless the hosts are one cluster, and all of it but the members in `off`.
 pub fn plan(hosts: &[Host], off: &[String], confirmed: Option<&str>) -> Result<Plan, Refusal> {
+    let hides_data = |host: &&Host| {
+        let own = &host.facts.director;
+        host.facts.has_other_data_dir
+            && (own.file.is_none() || has_file_of(host, &Unit::Director, own, hosts))
+    };
+    if let Some(host) = hosts.iter().find(hides_data) {
+        let reason = format!("the unit on {} has another data directory", host.destination);
+        return Err(Refusal::new(reason, BY_HAND));
+    }
     let mut cluster = choose(hosts, confirmed)?;
     if let Some(cluster) = &mut cluster {
         cluster.off = members_without_host(cluster, hosts, off)?;
     }
     let removals = hosts.iter().map(|host| removal(host, hosts, cluster.as_ref()));
-    Ok(Plan { removals: removals.collect::<Result<_, _>>()?, cluster })
+    let removals: Vec<Removal> = removals.collect::<Result<_, _>>()?;
+    let mut probed = Vec::from_iter(cluster.iter().flat_map(|cluster| cluster.off.clone()));
+    probed.extend(removals.iter().filter_map(|removal| removal.member.clone()));
+    Ok(Plan { cluster, removals, probed })
 }
 
 /// The cluster that has a member on each of the hosts.
 fn choose(hosts: &[Host], confirmed: Option<&str>) -> Result<Option<Cluster>, Refusal> {
     let mut by_id: BTreeMap<Option<&str>, Vec<(Unit, &UnitFacts)>> = BTreeMap::new();
-    for (unit, facts) in hosts.iter().flat_map(Host::units) {
-        if facts.membership.is_some() || has_file_of(facts, hosts) {
-            by_id.entry(facts.cluster()).or_default().push((unit, facts));
+    for host in hosts {
+        for (unit, facts) in host.units() {
+            if facts.membership.is_some() || has_file_of(host, &unit, facts, hosts) {
+                by_id.entry(facts.cluster()).or_default().push((unit, facts));
+            }
         }
     }
     let all = by_id.iter().map(|(id, units)| describe(*id, units));
@@ -92,11 +132,16 @@ fn choose(hosts: &[Host], confirmed: Option<&str>) -> Result<Option<Cluster>, Re
         .collect::<Result<Vec<_>, _>>()?
         .into_iter()
         .partition(|cluster| hosts.iter().all(|host| member_on(host, cluster).is_some()));
-    // Files without data belong to a founded cluster with these hosts, if there is one.
-    if whole.len() > 1 {
-        whole.retain(|cluster| cluster.id.is_some());
-    }
-    let names = list(whole.iter().map(|cluster| cluster.names().remove(0)));
+    // Files without data are no cluster of their own beside a founded cluster with these hosts, or
+    // with one of their directors.
+    let is_alone = whole.len() == 1;
+    whole.retain(|cluster| {
+        cluster.id.is_some() || (is_alone && !has_member_director(cluster, hosts))
+    });
+    let names = list(whole.iter().map(|cluster| match &cluster.id {
+        Some(id) if whole.len() > 1 => id.clone(),
+        Some(_) | None => cluster.names().remove(0),
+    }));
     let has_director = |cluster: &&Cluster| {
         cluster.id.is_some()
             && hosts.iter().any(|it| it.facts.director.cluster() == cluster.id.as_deref())
@@ -125,9 +170,21 @@ fn choose(hosts: &[Host], confirmed: Option<&str>) -> Result<Option<Cluster>, Re
     }
 }
 
-fn has_file_of(facts: &UnitFacts, hosts: &[Host]) -> bool {
-    facts.parsed_file().is_some_and(|file| {
-        let members = file.section.members();
+fn has_member_director(cluster: &Cluster, hosts: &[Host]) -> bool {
+    let mut members = hosts.iter().filter(|host| host.facts.director.membership.is_some());
+    members.any(|host| member_on(host, cluster).is_some_and(|own| own.role == Role::Director))
+}
+
+/// The members in the unit's file, if that lists `host` in the unit's role. Any other file is the
+/// operator's copy.
+fn members_in_file(host: &Host, unit: &Unit, facts: &UnitFacts) -> Option<Vec<ListedMember>> {
+    let members = facts.parsed_file()?.section.members();
+    let role = if *unit == Unit::Director { Role::Director } else { Role::Witness };
+    members.iter().any(|own| own.role == role && host.facts.is_listed_as(own)).then_some(members)
+}
+
+fn has_file_of(host: &Host, unit: &Unit, facts: &UnitFacts, hosts: &[Host]) -> bool {
+    members_in_file(host, unit, facts).is_some_and(|members| {
         hosts.iter().all(|host| members.iter().any(|member| host.facts.is_listed_as(member)))
     })
 }
@@ -140,29 +197,32 @@ fn describe(id: Option<&str>, units: &[(Unit, &UnitFacts)]) -> Result<Cluster, R
     let members = BTreeMap::from_iter(members.map(|member| (member.name.clone(), member)));
     if members.is_empty() {
         let reason = format!("no host can tell the members of cluster {}", id.unwrap_or_default());
-        return Err(Refusal::new(reason, "remove it by hand, as installing.md in the manual says"));
+        return Err(Refusal::new(reason, BY_HAND));
     }
+    let files = units.iter().filter_map(|(_, facts)| facts.parsed_file());
+    let mut listed = Vec::from_iter(files.flat_map(|file| file.section.members()));
+    listed.retain(|member| !members.contains_key(&member.name));
     let backup = Backup::of(id.unwrap_or("unfounded"), units);
     let file = backup.as_ref().and_then(|backup| File::parse("", &backup.text).ok());
     Ok(Cluster {
         id: id.map(str::to_owned),
         members: members.into_values().collect(),
+        listed,
         off: Vec::new(),
         vips: file.map(|file| vips_of(&file.config)).unwrap_or_default(),
         is_rehearsing: units
             .iter()
             .any(|(_, it)| it.running().is_some_and(|own| own.is_rehearsing)),
-        backup,
+        backups: backup.map(|backup| backup.with_files(units)).unwrap_or_default(),
+        fingerprints: units.iter().filter_map(|(_, it)| Some(it.secret?.fingerprint)).collect(),
     })
 }
 
 /// The member that has its data on `host`, or else its address.
 fn member_on<'a>(host: &Host, cluster: &'a Cluster) -> Option<&'a ListedMember> {
-    cluster
-        .members
-        .iter()
-        .find(|member| has_data_of(host, cluster, member))
-        .or_else(|| cluster.members.iter().find(|member| host.facts.is_listed_as(member)))
+    let mut all = cluster.members.iter().chain(&cluster.listed);
+    let by_data = all.clone().find(|member| has_data_of(host, cluster, member));
+    by_data.or_else(|| all.find(|member| host.facts.is_listed_as(member)))
 }
 
 fn has_data_of(host: &Host, cluster: &Cluster, member: &ListedMember) -> bool {
@@ -180,58 +240,60 @@ fn members_without_host(
             .iter()
             .any(|host| has_data_of(host, cluster, member) || host.facts.is_listed_as(member))
     };
-    let missing = Vec::from_iter(cluster.members.iter().filter(|it| !is_named(it)).cloned());
-    if let Some(name) = off.iter().find(|name| missing.iter().all(|member| member.name != **name)) {
+    let missing = Vec::from_iter(cluster.members.iter().filter(|it| !is_named(it)));
+    let declare = |name: &String| {
+        let unnamed = cluster.listed.iter().filter(|it| !is_named(it));
+        let found = missing.iter().copied().chain(unnamed).find(|member| member.name == *name);
         let reason = format!("{name} is no member of this cluster, or its host is up");
-        return Err(Refusal::new(reason, "correct --off"));
-    }
+        found.cloned().ok_or_else(|| Refusal::new(reason, "correct --off"))
+    };
+    let declared = off.iter().map(declare).collect::<Result<_, _>>()?;
     match missing.iter().find(|member| !off.contains(&member.name)) {
         Some(ListedMember { name, address, role }) => Err(Refusal::new(
             format!("the cluster also has the {role} {name} at {address}"),
             format!("name its host too, or switch that off and add --off {name}"),
         )),
-        None => Ok(missing),
+        None => Ok(declared),
     }
 }
 
 fn removal(host: &Host, hosts: &[Host], cluster: Option<&Cluster>) -> Result<Removal, Refusal> {
     let id = cluster.and_then(|cluster| cluster.id.as_deref());
-    let has_files = |facts: &UnitFacts| match facts.cluster() {
-        Some(own) => Some(own) == id,
-        None => cluster.is_some() && has_file_of(facts, hosts),
+    let (own, others): (Vec<_>, Vec<_>) = host.units().partition(|(unit, facts)| {
+        cluster.is_some_and(|cluster| cluster.owns((host, unit, facts), hosts))
+    });
+    let is_used = |(unit, facts): &&(Unit, &UnitFacts)| {
+        facts.membership.is_some()
+            || facts.is_active
+            || (facts.is_enabled && facts.file.is_some())
+            || members_in_file(host, unit, facts).is_some()
     };
-    let all_units = hosts.iter().flat_map(Host::units).filter(|(_, facts)| has_files(facts));
-    let secrets = BTreeSet::from_iter(all_units.filter_map(|(_, it)| Some(it.secret?.fingerprint)));
-    let is_used =
-        |facts: &UnitFacts| facts.membership.is_some() || facts.file.is_some() || facts.is_active;
-    // An interrupted `setup` may have left only the secret.
-    let has_only_secret = |facts: &UnitFacts| {
-        !is_used(facts) && facts.secret.is_some_and(|own| secrets.contains(&own.fingerprint))
-    };
-    let (own, others): (Vec<_>, Vec<_>) =
-        host.units().partition(|(_, facts)| has_files(facts) || has_only_secret(facts));
     own.iter().try_for_each(|(_, facts)| host.check_is_managed(facts, STOP_IT))?;
-    if let Some((unit, _)) = others.iter().find(|(_, it)| it.is_active && it.membership.is_none())
-        && cluster.is_some()
-    {
+    // A daemon that waits with another secret is of another cluster.
+    let is_unknown = |(_, facts): &&(Unit, &UnitFacts)| {
+        let is_foreign = |secret: SecretFacts| {
+            cluster.is_some_and(|cluster| !cluster.fingerprints.contains(&secret.fingerprint))
+        };
+        facts.is_active && facts.membership.is_none() && !facts.secret.is_some_and(is_foreign)
+    };
+    if let Some((unit, _)) = others.iter().find(is_unknown).filter(|_| cluster.is_some()) {
         let reason =
             format!("{} runs on {}, for an unknown cluster", unit.name(), host.destination);
         return Err(Refusal::new(reason, STOP_IT));
     }
     let facts = &host.facts;
     let uses = [
-        others.iter().find(|(_, facts)| is_used(facts)).map(|(unit, _)| unit.name()),
-        facts
-            .blocking_clusters
-            .iter()
-            .find(|other| Some(other.as_str()) != id)
-            .map(|other| format!("the fence or mask of cluster {other}")),
+        others.iter().find(is_used).map(|(unit, _)| unit.name()),
+        facts.has_other_daemon.then(|| "a daemon outside its units".to_owned()),
+        facts.blocking_clusters.iter().find(|other| Some(other.as_str()) != id).map(|other| {
+            format!("the fence or mask of cluster {other}, which `leasehold close --all` removes,")
+        }),
         facts.is_real_server.then(|| "`leasehold realserver`".to_owned()),
     ];
     let kept_for = uses.into_iter().flatten().next();
     let is_removable = !matches!(facts.program.origin, Origin::Missing | Origin::Other);
     let port = |address: &str| address.rsplit(':').next().map(str::to_owned);
-    let is_shared = |address: &String| {
+    let is_shared = |ListedMember { address, .. }: &&ListedMember| {
         let mut memberships = others.iter().filter_map(|(_, facts)| facts.membership.as_ref());
         memberships.any(|other| port(&other.listen) == port(address))
     };
@@ -239,7 +301,7 @@ fn removal(host: &Host, hosts: &[Host], cluster: Option<&Cluster>) -> Result<Rem
     Ok(Removal {
         holds_vips: own.iter().any(|(_, it)| it.running().is_some_and(|own| own.holds_vips)),
         units: own.into_iter().map(|(unit, _)| unit).collect(),
-        address: member.map(|member| member.address.clone()).filter(|own| !is_shared(own)),
+        member: member.filter(|own| !is_shared(own)).cloned(),
         removes_program: is_removable && kept_for.is_none(),
         kept_for: kept_for.filter(|_| is_removable),
     })

@@ -18,6 +18,8 @@ pub struct Plan {
     pub backups: Vec<Backup>,
     /// The other members of those clusters.
     pub unnamed_members: BTreeSet<String>,
+    /// The hosts on which a member is enabled, but does not run.
+    pub stopped: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,12 +57,18 @@ pub fn plan(hosts: &[Host]) -> Result<Plan, Refusal> {
         }
     }
     clusters.retain(|_, units| units.iter().any(|(unit, _)| *unit == Unit::Director));
+    let stopped = hosts.iter().filter(|host| host.units().any(|(_, facts)| is_stopped(facts)));
     Ok(Plan {
         version,
         turns,
+        stopped: stopped.map(|host| host.destination.clone()).collect(),
         backups: clusters.iter().filter_map(|(id, units)| Backup::of(id, units)).collect(),
         unnamed_members: clusters.values().flat_map(|units| unnamed_members(units)).collect(),
     })
+}
+
+fn is_stopped(facts: &UnitFacts) -> bool {
+    facts.membership.is_some() && facts.is_enabled && !facts.is_active
 }
 
 fn new_version(host: &Host) -> Result<Version, Refusal> {
@@ -98,6 +106,17 @@ fn new_version(host: &Host) -> Result<Version, Refusal> {
             format!("{destination} has {installed}, which is newer than {offered}"),
             "run the newer leasehold, or give its package with --package",
         ),
+        // It may be stopped for a reason, such as the data of a cluster that was recovered without it.
+        Some(_)
+            if program.origin == Origin::Deb
+                && !program.is_current
+                && is_stopped(&host.facts.director) =>
+        {
+            refuse(
+                format!("the director on {destination} is stopped, and the deb would start it"),
+                "start it, or run `systemctl disable leasehold` there until after the upgrade",
+            )
+        }
         Some(offered) => Ok(offered),
     }
 }

@@ -40,6 +40,7 @@ pub fn warnings(plan: &Plan, goal: &Goal, hosts: &[Host]) -> Vec<String> {
         all.extend(wide_prefixes(plan, hosts));
     }
     all.extend(without_priority(plan));
+    all.extend(with_best_priority(plan));
     let directors = plan.members.iter().filter(|member| member.unit == Unit::Director).count();
     let config = if let Goal::Keepalived(imported) = goal { imported } else { &plan.config };
     if is_new && directors == 2 && config.instances.values().all(|own| own.track_gateway.is_empty())
@@ -80,18 +81,35 @@ fn wide_prefixes(plan: &Plan, hosts: &[Host]) -> impl Iterator<Item = String> {
     })
 }
 
-fn without_priority(plan: &Plan) -> Option<String> {
-    let directors = plan.members.iter().filter(|member| member.unit == Unit::Director);
-    let names = Vec::from_iter(directors.map(|member| &member.listed.name));
-    let ranks_last = |name: &&String| {
+/// The names of the added directors for which `applies` holds in any instance. It gets their
+/// priority, and the best priority of the directors that have joined.
+fn added_directors(plan: &Plan, applies: impl Fn(u8, u8) -> bool) -> String {
+    let is_director = |member: &&PlannedMember| member.unit == Unit::Director;
+    let joined = plan.members.iter().filter(is_director).filter(|member| member.has_joined());
+    let is_named = |member: &&PlannedMember| {
         plan.config.instances.values().any(|instance| {
-            instance.priority_of(name) == 0
-                && names.iter().any(|other| instance.priority_of(other) > 0)
+            let priority = |member: &PlannedMember| instance.priority_of(&member.listed.name);
+            applies(priority(member), joined.clone().map(priority).max().unwrap_or_default())
         })
     };
-    let added = plan.additions.iter().map(|nth| &plan.members[*nth]);
-    let added = added.filter(|member| member.unit == Unit::Director && !member.has_joined());
-    let last = list(added.map(|member| &member.listed.name).filter(ranks_last));
+    let added = plan.additions.iter().map(|nth| &plan.members[*nth]).filter(is_director);
+    list(added.filter(|member| !member.has_joined()).filter(is_named).map(|own| &own.listed.name))
+}
+
+/// Equal directors share their instances out.
+fn with_best_priority(plan: &Plan) -> Option<String> {
+    let is_balanced = plan.config.instances.len() > 1;
+    let first = added_directors(plan, |own, best| own > best || (own == best && is_balanced));
+    (!first.is_empty()).then(|| {
+        format!(
+            "No director will rank above {first}, so VIPs may move there at once. Make sure that \
+             your services run there."
+        )
+    })
+}
+
+fn without_priority(plan: &Plan) -> Option<String> {
+    let last = added_directors(plan, |own, best| own == 0 && best > 0);
     (!last.is_empty()).then(|| {
         format!(
             "Without a priority, {last} will hold a VIP only if no other director can, whatever the \

@@ -6,19 +6,27 @@ use std::time::SystemTime;
 use anyhow::{Context, ensure};
 use leasehold_daemon::support::out;
 use leasehold_node_core::setup::Backup;
+use leasehold_raft::identity::Directory;
 
-use crate::args::DATA_DIR;
 use crate::commands::cluster_file::temporary_file;
 
 /// Only its owner can read the file, since it may have passwords. No earlier backup is replaced.
 pub(super) fn save(backup: &Backup, directory: &Path) -> anyhow::Result<()> {
     let time = humantime::format_rfc3339_seconds(SystemTime::now()).to_string().replace(':', "");
+    let (what, extension) = match backup.is_extra {
+        true => ("a director's cluster file", "toml.orig"),
+        false => ("a backup", "toml"),
+    };
     let write = || {
         let directory = directory.canonicalize()?;
-        ensure!(!directory.starts_with(DATA_DIR), "it is a member's data directory");
+        ensure!(
+            !directory.ancestors().any(Directory::is_occupied),
+            "it is a member's data directory"
+        );
         let suffixes = std::iter::once(String::new()).chain((2..100).map(|nth| format!("-{nth}")));
-        let name =
-            |suffix| directory.join(format!("leasehold-{}-{time}{suffix}.toml", backup.cluster));
+        let name = |suffix| {
+            directory.join(format!("leasehold-{}-{time}{suffix}.{extension}", backup.cluster))
+        };
         let path = suffixes.map(name).find(|path| !path.exists()).context("it has too many")?;
         temporary_file(&directory, &format!("{}\n", backup.text.trim_end()))?
             .persist_noclobber(&path)?;
@@ -31,6 +39,6 @@ pub(super) fn save(backup: &Backup, directory: &Path) -> anyhow::Result<()> {
             directory.display()
         )
     })?;
-    out::note(&format!("saved a backup as {}", path.display()));
+    out::note(&format!("saved {what} as {}", path.display()));
     Ok(())
 }

@@ -45,11 +45,11 @@ pub(crate) fn uninstall(args: &Uninstall) -> anyhow::Result<()> {
     if args.confirm.is_none() {
         confirm(plan.cluster.as_ref())?;
     }
-    let backups = plan.cluster.iter().filter_map(|cluster| cluster.backup.as_ref());
+    let backups = plan.cluster.iter().flat_map(|cluster| &cluster.backups);
     backups.into_iter().try_for_each(|own| backup::save(own, &args.cluster.backup_dir))?;
     interrupt::advise_during(RUN_AGAIN, move || {
         if let Some(cluster) = &plan.cluster {
-            remove_cluster(&mut remotes, cluster, &plan.removals).map_err(advise_to_run_again)?;
+            remove_cluster(&mut remotes, cluster, &plan).map_err(advise_to_run_again)?;
         }
         remove_programs(&mut remotes, &plan.removals).map_err(advise_to_run_again)?;
         finish(&mut remotes, &plan, &hosts)
@@ -75,7 +75,7 @@ fn describe(plan: &Plan, hosts: &[Host]) -> String {
                     .to_owned(),
             );
         }
-        if let Some(firewall) = facts.firewall.filter(|_| removal.address.is_some()) {
+        if let Some(firewall) = facts.firewall.filter(|_| removal.member.is_some()) {
             add(2, format!("close the members' port in {}", firewall.name()));
         }
         if removal.removes_program {
@@ -140,7 +140,7 @@ fn first_answering(
 fn remove_cluster(
     remotes: &mut [Remote],
     cluster: &Cluster,
-    removals: &[Removal],
+    Plan { removals, probed, .. }: &Plan,
 ) -> anyhow::Result<()> {
     for holds_vips in [false, true] {
         send_all(remotes, "stopping Leasehold", |nth, _| {
@@ -149,7 +149,7 @@ fn remove_cluster(
             units.cloned().map(Request::Stop).collect()
         })?;
     }
-    if let Some(name) = first_answering(remotes, &cluster.members)? {
+    if let Some(name) = first_answering(remotes, probed)? {
         bail!("the port of {name} still answers, so every fence stays; stop what listens there");
     }
     let with_id = |request: fn(String) -> Request| Vec::from_iter(cluster.id.clone().map(request));
@@ -157,8 +157,8 @@ fn remove_cluster(
     send_all(remotes, "removing the fences", |_, _| with_id(Request::RemoveFence))?;
     // The data goes last, because the next run finds the cluster by it.
     send_all(remotes, "deleting the cluster's files", |nth, _| {
-        let Removal { address, units, .. } = removals[nth].clone();
-        let ports = address.into_iter().map(Request::CloseFirewall);
+        let Removal { member, units, .. } = removals[nth].clone();
+        let ports = member.into_iter().map(|member| Request::CloseFirewall(member.address));
         ports.chain(units.into_iter().map(Request::DeleteFiles)).collect()
     })
 }
@@ -186,6 +186,9 @@ fn finish(remotes: &mut [Remote], plan: &Plan, hosts: &[Host]) -> anyhow::Result
     }
     let off = plan.cluster.iter().flat_map(|cluster| &cluster.off);
     off.for_each(|member| sheet.line(Tone::Warning, &warning_of_off_member(member)));
-    let names = Vec::from_iter(hosts.iter().map(|host| host.destination.as_str())).join(", ");
-    out::data(&format!("{}The cluster is removed from {names}.", sheet.text))
+    let what = if plan.cluster.is_some() { "cluster" } else { "program" };
+    let changed = hosts.iter().zip(&plan.removals);
+    let changed = changed.filter(|(_, removal)| plan.cluster.is_some() || removal.removes_program);
+    let names = Vec::from_iter(changed.map(|(host, _)| host.destination.as_str())).join(", ");
+    out::data(&format!("{}The {what} is removed from {names}.", sheet.text))
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use leasehold_daemon::support::out;
 use leasehold_node_core::observability::status::Readiness;
 use leasehold_node_core::setup::upgrade::{Plan, Turn, plan};
@@ -24,6 +24,12 @@ pub(crate) fn upgrade(args: &Upgrade) -> anyhow::Result<()> {
     let hosts = remotes.survey(&wanted, &packages, &Purpose::Upgrade)?;
     let plan = plan(&hosts)?;
     if plan.turns.is_empty() {
+        ensure!(
+            plan.stopped.is_empty(),
+            "these hosts have {}, but Leasehold does not run on {}; start it there, and see its journal",
+            plan.version,
+            plan.stopped.join(", ")
+        );
         return out::data(&format!("nothing changed: these hosts have {} already", plan.version));
     }
     out::data(&describe(&plan, &hosts, &remotes, args.accept_outage))?;
@@ -60,7 +66,7 @@ fn describe(plan: &Plan, hosts: &[Host], remotes: &[Remote], accepts_outage: boo
             facts.witnesses.values().chain([&facts.director]).flat_map(|it| &it.membership);
         let found = memberships.filter_map(|own| own.running.as_ref()?.objection.as_ref());
         objections.extend(found.map(|why| match accepts_outage {
-            true => format!("{destination} is restarted although {why}."),
+            true => format!("Once all members are up, {destination} is restarted even if {why}."),
             false => format!("As things are, the upgrade will stop at {destination}: {why}."),
         }));
     }

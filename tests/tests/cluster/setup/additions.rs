@@ -30,7 +30,7 @@ fn a_pair_gets_a_director_and_a_witness_and_nothing_else_changes() -> Result<()>
     let before = state();
     let files = ["ds1", "ds2"].map(|name| site.host(name).read(FILE));
     let observer = observe_from(&site, "ds1")?;
-    assert!(run_within_a_minute(&site, &command).contains(SERVED));
+    assert!(run_within_a_minute(&site, &command).contains("1 of 1 instances served; survives 1"));
     assert_served_throughout(observer, 0)?;
 
     assert_eq!(state(), before);

@@ -2,6 +2,7 @@
 
 use leasehold_lab::Result;
 use leasehold_tests::booted::BootedHosts;
+use leasehold_tests::root;
 
 use super::{SERVED, THREE, traces};
 
@@ -79,7 +80,13 @@ fn a_firewall_is_opened_only_when_told() -> Result<()> {
     );
     assert!(site.on("ds2", "firewall-cmd --permanent --list-ports").contains("7401/udp"));
 
+    // The packages have this service, and advise it.
+    let service = "/usr/lib/firewalld/services/leasehold.xml";
+    site.host("ds2").copy(&root().join("node/packaging/firewalld.xml"), service);
+    site.on("ds2", "firewall-cmd --reload; firewall-cmd --permanent --add-service=leasehold");
     site.run("leasehold uninstall ds1 ds2 ds3 --confirm 192.168.1.100");
+    site.on("ds2", "firewall-cmd --reload; firewall-cmd --check-config");
+    assert!(!site.host("ds2").read("/etc/firewalld/zones/public.xml").contains("leasehold"));
     let open = site.on("ds2", "firewall-cmd --permanent --list-ports; firewall-cmd --list-ports");
     let open = open + &site.on("ds3", "ufw status");
     assert!(open.contains("7400") && !open.contains("7401"), "{open}");

@@ -63,7 +63,7 @@ fn imported_scripts_run_without_the_sandbox_until_the_cluster_is_removed() -> Re
         output.contains("all of root's rights") && output.contains("rehearsal passes"),
         "{output}"
     );
-    assert!(site.on("ds1", "leasehold export").contains("director.ds1.priority = 150"));
+    assert!(site.on("ds1", "leasehold export").contains("priority = 150"));
     assert!(site.on("ds1", "leasehold migrate switch").trim_end().ends_with(SERVED));
     site.on("ds2", "rm -f /usr/local/roles.log");
     site.host("ds1").power_off()?;
@@ -101,10 +101,7 @@ fn in_the_sandbox_the_rehearsal_objects_and_the_switch_names_the_failed_script()
     );
     let output = site.on("ds1", "leasehold migrate switch --accept sandbox");
     let last = output.lines().last().expect("a line");
-    assert!(
-        last.starts_with("warning: on ds1") && last.contains("/etc/keepalived/role"),
-        "{output}"
-    );
+    assert!(last.starts_with("warning: on ds1") && last.contains("notify_master"), "{output}");
 
     // The drop-in is no reason to start the unit.
     site.on("ds2", "rm /etc/leasehold/cluster.toml; leasehold leave");
@@ -112,4 +109,20 @@ fn in_the_sandbox_the_rehearsal_objects_and_the_switch_names_the_failed_script()
     site.host("ds2").wait_for(skipped);
     site.on("ds2", &format!("systemctl start leasehold; {skipped}"));
     Ok(())
+}
+
+#[test]
+fn the_removal_of_a_recovered_cluster_lifts_the_mask_of_the_former_cluster() -> Result<()> {
+    let site = pair_with_role_scripts()?;
+    site.run(&format!("{} --yes", command_of("migrating.md", "setup")));
+    site.on("ds1", "leasehold migrate switch");
+    site.host("ds1").wait_for("systemctl is-enabled keepalived | grep -x masked");
+    ["ds2", "web1"].into_iter().try_for_each(|name| site.host(name).power_off())?;
+    site.on("ds1", "systemctl stop leasehold; echo ds2 web1 | leasehold recover");
+    site.on("ds1", "systemctl start leasehold");
+    wait_until_served_by(&site, "ds1")?;
+    let output = run_within_a_minute(&site, "leasehold uninstall ds1 --confirm 192.168.1.100");
+    assert!(output.contains("ds1 keeps /var/lib/leasehold."), "{output}");
+    site.on("ds1", "systemctl enable --now keepalived");
+    wait_until_served_by(&site, "ds1")
 }

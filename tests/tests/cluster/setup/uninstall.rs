@@ -41,6 +41,7 @@ fn nothing_is_left_and_the_backup_makes_the_cluster_again() -> Result<()> {
     site.run("leasehold setup ds1 ds2 --witness ds3 --vip 192.168.1.100 --yes");
     site.on("ds2", "leasehold migrate lift-sandbox; leasehold instance set VI_1 preempt=false");
     site.on("ds2", "leasehold export --to-cluster-file");
+    site.on("ds2", "echo '# Not reloaded.' >>/etc/leasehold/cluster.toml");
     let command = command_of("installing.md", "uninstall");
     let before = traces(&site, ALL);
     assert!(site.run(&format!("{command} --dry-run")).contains("will be down: 192.168.1.100"));
@@ -57,11 +58,12 @@ fn nothing_is_left_and_the_backup_makes_the_cluster_again() -> Result<()> {
     assert_eq!(observer.stop()?.reply_runs(VIP).len(), 1, "the VIP failed over");
     assert_fresh(&site, ALL);
     assert!(site.run(CONFIRMED).contains("nothing changed"));
+    site.run("grep -q '^# Not reloaded' leasehold-*.toml.orig");
     assert!(site.run("leasehold setup leasehold-*.toml --yes").contains(SERVED));
     assert!(site.on("ds1", "leasehold export").contains("preempt = false"));
 
     // On a member, the hosts are those of its file.
-    site.on("ds1", "leasehold uninstall --confirm 192.168.1.100 --backup-dir /run");
+    site.on("ds1", "leasehold uninstall --confirm 192.168.1.100 --backup-dir /tmp");
     assert_fresh(&site, ALL);
     Ok(())
 }

@@ -121,7 +121,7 @@ fn another_cluster_on_a_host_is_asked_and_an_interrupted_deb_is_finished() -> Re
     assert!(
         !site.on("ds2", "dpkg-query -Wf '${db:Status-Status}' leasehold").starts_with("installed")
     );
-    site.host("ds2").wait_for("! pgrep -f /var/lib/dpkg");
+    site.host("ds2").wait_for("! pgrep -f '[/]var/lib/dpkg'");
 
     site.on("ds4", "systemctl stop leasehold");
     let stopped = site.attempt(&format!("{command} --timeout 10s"));

@@ -177,7 +177,7 @@ fn a_silent_holder_counts_from_when_it_was_heard_even_across_a_restart() {
     site.pass(5000);
     site.commit_start(1);
     site.grant(1, Cause::Expired);
-    site.assert_ends(1, false, "about 20.0 s");
+    site.assert_ends(1, false, "at most 20.0 s");
 }
 
 #[test]

@@ -45,13 +45,15 @@ impl Status {
     /// Why the cluster falls short of `wanted`.
     #[must_use]
     pub fn obstacle(&self, wanted: Readiness) -> Option<String> {
-        let needed_for = |found: &ListedCondition| match found.severity {
-            _ if found.is_contested_fork() || MEMBER_MISSING.contains(&found.code) => {
+        let needed_for = |found: &ListedCondition| {
+            let is_down = found.severity == Severity::Down;
+            if found.is_contested_fork() || MEMBER_MISSING.contains(&found.code) {
                 Some(Readiness::MembersUp)
+            } else if is_down && self.lacks_service(found) {
+                Some(Readiness::Serving)
+            } else {
+                (is_down || STARTING.contains(&found.code)).then_some(Readiness::Started)
             }
-            Severity::Down if self.lacks_service(found) => Some(Readiness::Serving),
-            severity => (severity == Severity::Down || STARTING.contains(&found.code))
-                .then_some(Readiness::Started),
         };
         let counts = |found: &&ListedCondition| needed_for(found).is_some_and(|it| it <= wanted);
         if let Some(condition) = self.conditions().iter().find(counts) {

@@ -40,14 +40,18 @@ fn each_new_member_gets_the_running_configuration_and_the_members_before_it() {
 }
 
 #[test]
-fn a_director_that_would_rank_last_is_named() {
+fn a_director_that_would_rank_first_or_last_is_named() {
     let mut hosts = pair_and_two_more();
     let said =
         |hosts: &[Host]| warnings(&add(hosts).unwrap(), &Goal::Vips(Vec::new()), hosts).concat();
     assert_eq!(said(&hosts), "");
-    let config = hosts[0].facts.director.membership.as_mut().unwrap().config.as_mut().unwrap();
-    config.instances.get_mut("VI_1").unwrap().priority = None;
-    assert!(said(&hosts).contains("Without a priority, ds4 will"));
+    for (priority, words) in [(None, "Without a priority, ds4 will"), (Some(200), "above ds4")] {
+        let config = hosts[0].facts.director.membership.as_mut().unwrap().config.as_mut().unwrap();
+        let instance = config.instances.get_mut("VI_1").unwrap();
+        instance.priority = priority;
+        instance.directors.insert("ds2".into(), instance.directors["ds1"].clone());
+        assert!(said(&hosts).contains(words), "{}", said(&hosts));
+    }
 }
 
 #[test]
@@ -58,6 +62,7 @@ fn an_interrupted_addition_is_finished_first() {
         list(&mut hosts[nth], &director);
         assert_eq!(add(&hosts).unwrap().additions, [3, 2], "after {nth} files");
     }
+    assert_refused(add(&hosts[..3]), "lists the director ds4, which is no member");
 }
 
 #[test]

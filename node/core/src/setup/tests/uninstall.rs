@@ -58,6 +58,8 @@ fn hosts_that_are_not_one_cluster_are_refused() {
     assert_refused(plan(&hosts, &[], None), "not by its unit");
     hosts[0].facts.director = UnitFacts { is_active: true, ..UnitFacts::default() };
     assert_refused(plan(&hosts, &[], None), "for an unknown cluster");
+    hosts[0].facts.has_other_data_dir = true;
+    assert_refused(plan(&hosts, &[], None), "another data directory");
 }
 
 #[test]
@@ -71,6 +73,48 @@ fn what_another_cluster_or_a_real_server_uses_stays() {
     assert_eq!(removals[2].units, [Unit::Witness("ds1".into())]);
     hosts[0].facts.blocking_clusters.insert("c".to_owned());
     assert!(!plan(&hosts, &[], None).unwrap().removals[0].removes_program);
+}
+
+#[test]
+fn an_operators_copy_and_a_waiting_witness_with_another_secret_stay() {
+    let mut hosts = installed();
+    let own = hosts[0].facts.director.clone();
+    let copy = UnitFacts { file: own.file, secret: own.secret, ..UnitFacts::default() };
+    let secret = Some(SecretFacts { fingerprint: 8, is_directors: false });
+    let waiting = UnitFacts { secret, is_active: true, ..copy.clone() };
+    hosts[0].facts.witnesses.insert("backup".into(), copy);
+    hosts[1].facts.has_other_daemon = true;
+    hosts[2].facts.witnesses.insert("shop".into(), waiting);
+    let removals = plan(&hosts, &[], None).unwrap().removals;
+    assert_eq!(Vec::from_iter(removals.iter().map(|it| it.units.len())), [1, 1, 1]);
+    assert_eq!(Vec::from_iter(removals.iter().map(|it| it.removes_program)), [true, false, false]);
+}
+
+#[test]
+fn a_port_that_another_cluster_has_taken_over_is_not_probed() {
+    let mut hosts = installed();
+    assert_eq!(plan(&hosts, &[], None).unwrap().probed.len(), 3);
+    hosts[0].facts.director = of_other_cluster();
+    hosts[0].facts.director.membership.as_mut().unwrap().listen = "192.0.2.1:7400".into();
+    let probed = plan(&hosts, &[], None).unwrap().probed;
+    assert_eq!(Vec::from_iter(probed.iter().map(|member| &member.name)), ["ds2", "ds3"]);
+}
+
+#[test]
+fn the_host_of_an_unfinished_addition_goes_with_the_cluster() {
+    let mut hosts = installed();
+    hosts.push(bare(4).remove(3));
+    let added = usual(&hosts).unwrap().members.remove(3);
+    [Step::WriteSecret, Step::WriteFile].into_iter().for_each(|it| take(it, &mut hosts[3], &added));
+    assert_refused(plan(&hosts, &[], None), "has no member on root@lb4.example");
+
+    hosts[1].facts.director.file = Some(added.file);
+    let whole = plan(&hosts, &[], None).unwrap();
+    assert!(whole.removals.iter().all(|removal| removal.units.len() == 1));
+    let backups = whole.cluster.unwrap().backups;
+    assert_eq!(Vec::from_iter(backups.iter().map(|backup| backup.is_extra)), [false, true]);
+    assert_eq!(plan(&hosts[..3], &[], None).unwrap().probed.len(), 3);
+    assert_eq!(plan(&hosts[..3], &off("ds4"), None).unwrap().probed.len(), 4);
 }
 
 #[test]

@@ -26,6 +26,7 @@ fn a_stopped_member_comes_first_and_the_holder_last() {
     witness.membership.as_mut().unwrap().running = None;
     assert_eq!(order(&hosts), [2, 1, 0]);
     assert_eq!(plan(&hosts).unwrap().turns[0].units, []);
+    assert_eq!(plan(&hosts).unwrap().stopped, ["root@lb3.example"]);
 }
 
 #[test]
@@ -56,7 +57,8 @@ fn every_cluster_on_a_host_is_asked_and_the_latest_revision_is_saved() {
 
 #[test]
 fn a_host_that_cannot_be_upgraded_is_refused() {
-    let cases: [(fn(&mut HostFacts), &str); 7] = [
+    type Change = fn(&mut HostFacts);
+    let cases: [(Change, &str); 8] = [
         (|facts| facts.program.origin = Origin::Other, "neither a package nor setup"),
         (|facts| facts.program.offered = None, "give the new deb with --package"),
         (|facts| facts.program.installed = Version::parse("0.2.0"), "has only 0.2.0"),
@@ -64,6 +66,13 @@ fn a_host_that_cannot_be_upgraded_is_refused() {
         (|facts| facts.program.offered = Version::parse("0.6.1"), "would get 0.6.1"),
         (|facts| facts.director.is_active = false, "not by its unit"),
         (|facts| facts.director.membership = None, "data in another directory"),
+        (
+            |facts| {
+                facts.director.is_active = false;
+                facts.director.membership.as_mut().unwrap().running = None;
+            },
+            "the deb would start it",
+        ),
     ];
     for (change, words) in cases {
         let mut hosts = of_0_5();

@@ -68,7 +68,7 @@ pub(super) async fn systemctl(verb: &str) -> anyhow::Result<()> {
     let output = output_of(verb).await?;
     let errors = String::from_utf8_lossy(&output.stderr);
     let status = output.status.to_string();
-    let why = errors.lines().last().unwrap_or(&status);
+    let why = errors.lines().next().unwrap_or(&status);
     ensure!(output.status.success(), "`systemctl {verb} {NAME}` failed: {why:.200}");
     Ok(())
 }

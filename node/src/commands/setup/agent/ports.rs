@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream, ToSocketAddrs, UdpSocket};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
@@ -11,6 +12,7 @@ use leasehold_node_core::setup::Firewall;
 use serde::{Deserialize, Serialize};
 use tokio::runtime::{Builder, Runtime};
 
+use super::files::matching;
 use crate::support::host_addresses;
 use crate::support::programs::run;
 
@@ -131,6 +133,24 @@ pub(super) fn open(firewall: Firewall, address: &str) -> anyhow::Result<()> {
 /// Removes the rule of [`open`], if there is such a rule.
 pub(super) fn close(address: &str) -> anyhow::Result<()> {
     running_firewall().map_or(Ok(()), |firewall| change(firewall, address, false))
+}
+
+/// firewalld rejects its whole configuration if a zone has a service whose file is gone.
+pub(super) fn remove_firewalld_service() -> anyhow::Result<()> {
+    for path in matching("/etc/firewalld/zones/*.xml") {
+        if !std::fs::read_to_string(&path)?.contains("<service name=\"leasehold\"") {
+            continue;
+        }
+        let zone = format!("--zone={}", path.file_stem().unwrap_or_default().display());
+        if running_firewall() == Some(Firewall::Firewalld) {
+            // This fails if the service was never loaded.
+            drop(run("firewall-cmd", &[&zone, "--remove-service=leasehold"]));
+            run("firewall-cmd", &["--permanent", &zone, "--remove-service=leasehold"])?;
+        } else if Path::new("/usr/bin/firewall-offline-cmd").exists() {
+            run("firewall-offline-cmd", &[&zone, "--remove-service-from-zone=leasehold"])?;
+        }
+    }
+    Ok(())
 }
 
 fn change(firewall: Firewall, address: &str, opens: bool) -> anyhow::Result<()> {

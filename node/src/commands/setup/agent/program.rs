@@ -10,7 +10,7 @@ use leasehold_node_core::setup::{Origin, Program, Version};
 use nix::errno::Errno;
 use nix::unistd::{AccessFlags, access};
 
-use super::files;
+use super::{files, ports};
 use crate::commands::setup::package::Format;
 use crate::support::programs::run;
 use crate::support::units;
@@ -181,6 +181,7 @@ pub(super) fn upgrade(package: Option<Format>) -> anyhow::Result<()> {
 }
 
 pub(super) fn remove() -> anyhow::Result<()> {
+    ports::remove_firewalld_service()?;
     match origin() {
         Origin::Deb => return run("dpkg", &["--purge", "leasehold"]).map(drop),
         Origin::Rpm => return run("rpm", &["-e", "leasehold"]).map(drop),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::ensure;
@@ -10,9 +11,11 @@ use leasehold_daemon::member::cluster_file::{ClusterFile, DEFAULT_PATH};
 use leasehold_daemon::support::paths::{JOURNALS, PINS, cluster_of};
 use leasehold_dataplane::fence::Fence;
 use leasehold_node_core::setup::Unit;
+use leasehold_raft::identity::Identity;
 
 use super::files::{delete, matching};
 use super::member;
+use super::program::BINARY;
 use crate::support::programs::run;
 use crate::support::{sandbox, units};
 
@@ -31,7 +34,32 @@ const PRIVATE_DATA_DIRS: &str = "/var/lib/private/leasehold-witness";
 pub(super) fn blocking_clusters() -> BTreeSet<String> {
     let fences = Fence::all_below(Path::new(PINS)).unwrap_or_default();
     let of_fences = fences.iter().filter_map(|pins| cluster_of(pins)).map(str::to_owned);
-    of_fences.chain(masking_cluster()).collect()
+    of_fences.chain(owner_of_mask()).collect()
+}
+
+/// `recover` gives the director a new cluster, and sets aside the data of the cluster that has masked
+/// keepalived.
+fn owner_of_mask() -> Option<String> {
+    let noted = masking_cluster()?;
+    let data_dir = member::data_dir(&Unit::Director);
+    match Identity::read(&data_dir) {
+        Ok((own, _)) if data_dir.with_added_extension(&noted).exists() => Some(own.cluster),
+        Ok(_) | Err(_) => Some(noted),
+    }
+}
+
+/// Whether the installed program runs a member outside Leasehold's units.
+pub(super) fn has_other_daemon() -> bool {
+    let identity = |path: &Path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
+    let Some(program) = identity(Path::new(BINARY)) else { return false };
+    matching("/proc/[0-9]*").iter().any(|process| {
+        let read = |name| fs::read_to_string(process.join(name)).unwrap_or_default();
+        let is_own_unit =
+            |name: &str| name == "leasehold.service" || name.starts_with("leasehold-witness@");
+        identity(&process.join("exe")) == Some(program)
+            && read("cmdline").split('\0').any(|word| word == "run")
+            && !read("cgroup").split(['/', '\n']).any(is_own_unit)
+    })
 }
 
 fn fences_of(cluster: &str) -> anyhow::Result<Vec<PathBuf>> {
@@ -39,7 +67,8 @@ fn fences_of(cluster: &str) -> anyhow::Result<Vec<PathBuf>> {
     all.retain(|pins| cluster_of(pins) == Some(cluster));
     ensure!(
         !all.iter().any(|pins| guard::presence::is_in_use(pins)),
-        "a daemon of this cluster still runs here, so its fence stays; stop it"
+        "a daemon or guard of this cluster still runs here, so its fence stays; find it with `pgrep -a \
+         leasehold`, and end it"
     );
     Ok(all)
 }
@@ -62,7 +91,7 @@ pub(super) fn end_connections(cluster: &str) -> anyhow::Result<()> {
 /// Also unmasks keepalived, if this cluster has masked it.
 pub(super) fn remove_fence(cluster: &str) -> anyhow::Result<()> {
     fences_of(cluster)?.iter().try_for_each(|pins| block_on(leftovers::abandon(pins)))?;
-    if masking_cluster().is_some_and(|own| own == cluster) {
+    if owner_of_mask().is_some_and(|own| own == cluster) {
         block_on(unmask_keepalived())?;
     }
     delete_if_empty([PINS, JOURNALS]);

@@ -56,6 +56,8 @@ pub(super) fn survey(
         is_sandbox_lifted: sandbox::is_lifted(),
         blocking_clusters: removal::blocking_clusters(),
         is_real_server: realserver::is_set_up(),
+        has_other_data_dir: has_option("--data-dir"),
+        has_other_daemon: removal::has_other_daemon(),
         installation: if program::has_units() {
             Installation::Complete
         } else {
@@ -125,10 +127,16 @@ fn witnesses(target: &Target, purpose: &Purpose) -> anyhow::Result<BTreeMap<Stri
     Ok(all)
 }
 
+/// Whether the director's unit gets this word, from its file of options or from a drop-in.
+fn has_option(word: &str) -> bool {
+    let options = fs::read_to_string("/etc/default/leasehold").unwrap_or_default();
+    let unit = run("systemctl", &["cat", "leasehold"]).unwrap_or_default();
+    options.lines().chain(unit.lines()).any(|line| !line.starts_with('#') && line.contains(word))
+}
+
 fn director_obstacle() -> anyhow::Result<()> {
     guard::require_pidfd()?;
-    let options = fs::read_to_string("/etc/default/leasehold").unwrap_or_default();
-    if options.lines().any(|line| !line.starts_with('#') && line.contains("address-lifetime")) {
+    if has_option("address-lifetime") {
         return Ok(());
     }
     Fence::try_loading(Path::new(PINS)).map_err(lifetime::suggest)
