@@ -8,7 +8,7 @@ pub mod http;
 mod outage;
 pub mod recipes;
 mod sample;
-pub mod systemctl;
+mod wait;
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -20,6 +20,7 @@ use serde_json::Value;
 pub use folder::{Folder, next};
 pub use outage::{assert_outages_below, longest_outage, proven_ms, wait_for_recorded_outage};
 pub use sample::Sample;
+pub use wait::eventually;
 
 /// The instance that [`serving`] configures.
 pub const INSTANCE: &str = "VI_1";

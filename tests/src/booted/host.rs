@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
-use leasehold_lab::{Host, LabError, Lan, Mac, Process, Program, Result, until};
+use leasehold_lab::{End, Host, LabError, Lan, Mac, Process, Program, Result, until};
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use super::cgroup::Cgroup;
@@ -164,6 +164,12 @@ impl BootedHost {
         self.boot()
     }
 
+    /// Brings all of the host's ports up or down, at the switch.
+    pub fn set_carrier(&self, is_up: bool) -> Result<()> {
+        let set = if is_up { Lan::link_up } else { Lan::link_down };
+        self.cables.iter().try_for_each(|cable| set(&cable.lan, &self.network, End::Bridge))
+    }
+
     fn end(&self) -> Result<()> {
         let Some(Running { nspawn, cgroup, .. }) = self.running().take() else { return Ok(()) };
         drop(nspawn);
@@ -202,15 +208,20 @@ impl BootedHost {
         // A pipe would stay open for as long as a process that the commands leave behind.
         let mut output = File::from(memfd_create("output", MFdFlags::MFD_CLOEXEC).expect("a file"));
         let share = || output.try_clone().expect("a descriptor");
-        // Without a terminal, no program can ask whoever runs the tests.
-        let mut shell = Command::new("setsid");
-        shell.args(["--wait", "timeout", "--verbose", COMMAND_TIMEOUT, "nsenter"]);
-        shell.args(self.nsenter_arguments(commands));
-        let status = shell.stdin(Stdio::null()).stdout(share()).stderr(share()).status();
+        let status = self.command(commands).stdout(share()).stderr(share()).status();
         let mut bytes = Vec::new();
         output.rewind().and_then(|()| output.read_to_end(&mut bytes)).expect("the output");
         let text = String::from_utf8_lossy(&bytes).into_owned();
         Outcome { succeeded: status.expect("a shell").success(), text }
+    }
+
+    /// The program that runs shell commands on the host, with a time limit.
+    pub fn command(&self, commands: &str) -> Command {
+        // Without a terminal, no program can ask whoever runs the tests.
+        let mut shell = Command::new("setsid");
+        shell.args(["--wait", "timeout", "--verbose", COMMAND_TIMEOUT, "nsenter"]);
+        shell.args(self.nsenter_arguments(commands)).stdin(Stdio::null());
+        shell
     }
 
     /// Starts shell commands. They are the children of the returned process, which ends with them.
@@ -261,6 +272,13 @@ impl BootedHost {
         fs::copy(from, self.file_in_new_folder(path)).expect("a copy");
     }
 
+    /// Mounts a folder of this machine at `path`, read-only. The host must be off.
+    pub fn share(&self, folder: &Path, path: &str) {
+        let mut mount = Command::new("mount");
+        mount.args(["--mkdir", "--bind", "--read-only"]).arg(folder).arg(self.file(path));
+        assert!(mount.status().expect("mount").success(), "cannot share {}", folder.display());
+    }
+
     fn file_in_new_folder(&self, path: &str) -> PathBuf {
         let file = self.file(path);
         fs::create_dir_all(file.parent().expect("a folder")).expect("a folder");
@@ -300,6 +318,11 @@ impl BootedHost {
             .unwrap_or_default()
     }
 
+    /// Keeps the journal from being printed, for a program that is no test.
+    pub fn discard_journal(&self) {
+        let _may_be_gone = fs::remove_dir_all(self.disk.root.join("var/log/journal"));
+    }
+
     fn systemd(&self) -> Option<u32> {
         self.running().as_ref().map(|running| running.systemd)
     }
@@ -315,6 +338,8 @@ impl Drop for BootedHost {
         // The lab ends a process that outlasts this wait.
         let _ = self.end();
         let journal = self.journal(&["--lines=60", "--output=short-precise", "--no-hostname"]);
-        eprintln!("--- the journal of {}\n{journal}", self.name());
+        if !journal.is_empty() {
+            eprintln!("--- the journal of {}\n{journal}", self.name());
+        }
     }
 }

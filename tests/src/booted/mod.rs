@@ -42,25 +42,17 @@ impl BootedHosts {
 
     /// Makes the desk, and hosts with these names and last bytes of their addresses. All are off.
     pub fn prepare(hosts: &[(&str, u16)]) -> Result<Self> {
-        Self::prepare_on(Lan::new("office", "192.168.1.0/24", None)?, "eth0", hosts)
-    }
-
-    /// Like [`Self::prepare`], on another network, and with another name of the hosts' interface.
-    pub fn prepare_on(lan: Lan, interface: &str, hosts: &[(&str, u16)]) -> Result<Self> {
-        let lan = Arc::new(lan);
+        let lan = Arc::new(Lan::new("office", "192.168.1.0/24", None)?);
         let observer_host = Host::new("observer")?;
         lan.attach(&observer_host, "eth0", 51)?;
-        let attached = |name: &str, interface: &str, nth: u16| {
+        let attached = |name: &str, nth: u16| {
             let mut host = BootedHost::new(name)?;
-            host.attach(&lan, interface, nth)?;
+            host.attach(&lan, "eth0", nth)?;
             Ok(host)
         };
         let site = Self {
-            desk: attached("desk", "eth0", 50)?,
-            hosts: hosts
-                .iter()
-                .map(|(name, nth)| attached(name, interface, *nth))
-                .collect::<Result<_>>()?,
+            desk: attached("desk", 50)?,
+            hosts: hosts.iter().map(|(name, nth)| attached(name, *nth)).collect::<Result<_>>()?,
             packages: Packages::under_test()?,
             lan,
             observer_host,
@@ -82,7 +74,7 @@ impl BootedHosts {
         self.all().try_for_each(BootedHost::wait_for_boot)
     }
 
-    fn all(&self) -> impl Iterator<Item = &BootedHost> {
+    pub fn all(&self) -> impl Iterator<Item = &BootedHost> {
         self.hosts.iter().chain([&self.desk])
     }
 

@@ -96,7 +96,7 @@ impl Recipe {
 /// client check. The other must take over from it.
 pub fn serves_behind(name: &str, kind: Kind) -> Result<()> {
     let (mut recipe, firewall) = Recipe::behind(name, kind)?;
-    firewall.follow(&recipe.page)?;
+    firewall.follow(&recipe.page.path)?;
     if name == "lvs-nat" && kind == Kind::Ufw && vm::has_module("ip_vs") {
         recipe.host(0).run("mkdir", &["-p", "/etc/modules-load.d", "/etc/sysctl.d"])?;
         recipe.run(recipe.host(0), "", &examples("firewalls.md", "sh")[1])?;

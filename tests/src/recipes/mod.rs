@@ -1,8 +1,15 @@
-//! A cluster that is set up as one page says.
+//! Clusters that are set up as one page says.
+//!
+//! [`RecipeHosts`] follows a page as it is printed. [`Recipe`] has no systemd, for the virtual machine
+//! and for the firewalls that are tested there too.
 
 pub mod firewall;
+mod hosts;
+pub mod kubernetes;
+mod page;
 mod patroni;
 mod programs;
+mod services;
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
@@ -10,15 +17,14 @@ use std::path::PathBuf;
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
 use leasehold_lab::{Host, Lan, Observer, Result, Returns, find_binary, site, vm};
 
-use crate::{Folder, emulator, examples, root};
+use crate::{Folder, emulator};
 
-pub use patroni::Patroni;
+pub use hosts::RecipeHosts;
+pub use page::Page;
 
 pub const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
 
 const NOTIFY_SCRIPT: &str = "/etc/vip-notify.sh";
-/// The file on each host that gets what a page's notify script logs.
-pub const SYSLOG: &str = "/run/syslog";
 
 pub struct Recipe {
     observer: Option<Observer>,
@@ -26,7 +32,7 @@ pub struct Recipe {
     second_lan: Option<Lan>,
     pub cluster: Cluster,
     pub folder: Folder,
-    page: String,
+    page: Page,
     instance: &'static str,
 }
 
@@ -50,34 +56,26 @@ impl Recipe {
 
     /// Starts the page's hosts and networks, and a cluster without VIPs.
     pub fn unconfigured(name: &str, instance: &'static str, profile: &'static str) -> Result<Self> {
-        let page = format!("recipes/{name}.md");
-        let text = std::fs::read_to_string(root().join("docs").join(&page)).expect("the page");
+        let page = Page::recipe(name);
+        let file = page.blocks("toml").remove(0);
         // The lab forms the cluster that `leasehold setup` would form.
-        assert!(text.contains("leasehold setup"), "{page}");
-        let witness = text.contains("[cluster.witnesses]") || text.contains("--witness");
-        let file = examples(&page, "toml").into_iter().next().unwrap_or_default();
         let cluster = Cluster::start(&Plan {
-            directors: 3 - usize::from(witness),
-            witness,
+            directors: 2,
+            witness: true,
             cluster_file: true,
             logs_grants: true,
-            env: crate::systemctl::ENV,
             profile,
             ..Plan::new(find_binary()?)
         })?;
         for (node, last) in cluster.nodes().iter().zip(181..) {
             node.host.add_address("eth0", &format!("192.168.1.{last}/24"))?;
             if file.contains(NOTIFY_SCRIPT) {
-                // The hosts have no syslog.
-                let logger = format!("\nlogger() {{ echo \"$1\" >> {SYSLOG}; }}\n");
-                let script = examples(&page, "sh")[0].replacen('\n', &logger, 1);
-                node.host.feed("install", &["-m", "755", "/dev/stdin", NOTIFY_SCRIPT], &script)?;
-                node.host.run("install", &["-m", "666", "/dev/null", SYSLOG])?;
+                let script = page.file(NOTIFY_SCRIPT);
+                node.host.feed("install", &["-m", "755", "/dev/stdin", NOTIFY_SCRIPT], script)?;
             }
         }
-        let subnet = ["10.9.0.", "203.0.113."].into_iter().find(|prefix| file.contains(prefix));
-        let second_lan =
-            subnet.map(|prefix| Lan::new("second", &format!("{prefix}0/24"), None)).transpose()?;
+        let second_lan = file.contains("10.9.0.").then(|| Lan::new("second", "10.9.0.0/24", None));
+        let second_lan = second_lan.transpose()?;
         if let Some(lan) = &second_lan {
             for (node, nth) in cluster.nodes()[..2].iter().zip(181..) {
                 lan.attach(&node.host, "eth1", nth)?;
@@ -113,7 +111,7 @@ impl Recipe {
     }
 
     pub fn blocks(&self, language: &str) -> Vec<String> {
-        examples(&self.page, language)
+        self.page.blocks(language)
     }
 
     pub fn write(&self, name: &str, text: &str) -> PathBuf {
@@ -123,16 +121,7 @@ impl Recipe {
 
     /// Runs the page's last command on the client.
     pub fn request(&self) -> Result<String> {
-        self.request_within(2)
-    }
-
-    pub fn request_within(&self, seconds: u32) -> Result<String> {
-        // Debian's own `psql` is a slow wrapper.
-        let line = format!(
-            "PATH=/usr/lib/postgresql/15/bin:$PATH {}",
-            self.blocks("sh").pop().expect("a command")
-        );
-        self.cluster.client.run("timeout", &[&seconds.to_string(), "sh", "-c", &line])
+        self.cluster.client.run("timeout", &["2", "sh", "-c", &self.page.request()])
     }
 
     /// Waits until a director other than `old` answers for the VIP, and returns it.
@@ -153,12 +142,6 @@ impl Recipe {
             self.request().ok().filter(|reply| reply.contains(expected))
         })?;
         Ok(holder)
-    }
-
-    pub fn wait_for_verdict(&self, verdict: &str) -> Result<String> {
-        self.cluster.wait_for(verdict, |this| {
-            this.cli(2, &["status"]).ok().filter(|text| text.contains(&format!("{verdict}: ")))
-        })
     }
 
     pub fn assert_one_answerer(self) -> Result<()> {

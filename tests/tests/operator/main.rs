@@ -19,6 +19,7 @@ mod keepalived_verdicts;
 mod maintenance;
 mod manual_links;
 mod notify;
+mod packaged;
 mod refusals;
 mod reload;
 mod revisions;

@@ -2,49 +2,48 @@
 
 use std::time::Duration;
 
-use leasehold_lab::Result;
-use leasehold_tests::recipes::{Patroni, Recipe};
+use leasehold_lab::site::LATER;
+use leasehold_lab::{Result, until};
+use leasehold_tests::recipes::RecipeHosts;
 
 /// Sends requests until `director` serves as the primary and the other server is as `is_done` wants.
 /// No request may reach a replica.
-fn follow(recipe: &Recipe, director: usize, is_done: impl Fn() -> bool) -> Result<()> {
-    recipe.cluster.wait_longer_for("the primary", Patroni::SLOW, || {
-        let holder = recipe.cluster.holder("primary");
-        assert_eq!(recipe.request().ok()?.trim(), "f", "a request reached a replica");
-        (holder == Some(director) && is_done()).then_some(())
+fn follow(recipe: &RecipeHosts, director: usize, is_done: impl Fn() -> bool) -> Result<()> {
+    until("the primary", LATER, || {
+        let holders = recipe.holders();
+        assert_eq!(recipe.request(2)?.trim(), "f", "a request reached a replica");
+        (holders == [director] && is_done()).then_some(())
     })
 }
 
-fn wait_for_readers(recipe: &Recipe, director: usize, in_recovery: &str) -> Result<()> {
-    let query = recipe.blocks("sh").pop().expect("a command").replace(".100", ".101");
-    recipe.cluster.wait_longer_for("the readers' VIP", Patroni::SLOW, || {
-        recipe.cluster.holder("readers").filter(|holder| *holder == director)?;
-        let reply = recipe.cluster.client.run("timeout", &["5", "sh", "-c", &query]).ok()?;
-        (reply.trim() == in_recovery).then_some(())
-    })
+fn wait_for_readers(recipe: &RecipeHosts, director: usize, in_recovery: &str) {
+    recipe.host(director).wait_for("ip address | grep -F ' 192.168.1.101/'");
+    let query = recipe.page.request().replace(".100", ".101");
+    recipe.site.desk.wait_for(&format!("timeout 5 {query} | grep -x {in_recovery}"));
 }
 
 #[test]
 fn the_vip_follows_the_primary() -> Result<()> {
-    let recipe = Recipe::start("patroni", "primary")?;
+    let mut recipe = RecipeHosts::boot("patroni")?;
     // In that second, a replica has the leader lock and answers 200 to /primary.
-    let patroni = Patroni::start(&recipe, Duration::from_secs(1))?;
+    recipe.start_patroni(Duration::from_secs(1));
+    recipe.set_up();
     follow(&recipe, 0, || true)?;
-    recipe.wait_for_verdict("OK")?;
-    recipe.cluster.apply("toml", &recipe.blocks("toml").concat())?;
-    wait_for_readers(&recipe, 1, "t")?;
-    recipe.wait_for_verdict("OK")?;
-    recipe
-        .cluster
-        .wait_for("leave to stop the replica", |this| this.cli(1, &["ok-to-stop"]).ok())?;
+    recipe.observe()?;
+    recipe.wait_for_verdict("OK");
+    recipe.edit(&recipe.page.blocks("toml").concat());
+    wait_for_readers(&recipe, 1, "t");
+    recipe.wait_for_verdict("OK");
+    recipe.host(1).wait_for("leasehold ok-to-stop");
 
-    let _switchover = Patroni::switch_over(&recipe)?;
-    follow(&recipe, 1, || Patroni::has_role(&recipe, 0, "replica"))?;
-    wait_for_readers(&recipe, 0, "t")?;
+    let _switchover = recipe.begin_switchover()?;
+    follow(&recipe, 1, || recipe.has_patroni_role(0, "replica"))?;
+    wait_for_readers(&recipe, 0, "t");
 
-    patroni.servers[1].kill_tree()?;
+    recipe.host(1).run("systemctl kill -s KILL patroni; systemctl stop patroni");
     follow(&recipe, 0, || true)?;
-    wait_for_readers(&recipe, 0, "f")?;
-    recipe.wait_for_verdict("DEGRADED")?;
-    recipe.assert_one_answerer()
+    wait_for_readers(&recipe, 0, "f");
+    recipe.wait_for_verdict("DEGRADED");
+    recipe.assert_one_answerer(1)?;
+    recipe.assert_survives_late_network("f")
 }

@@ -47,10 +47,8 @@ const ENABLED: [&str; 3] = [
     "/lib/systemd/system/systemd-networkd-wait-online.service",
 ];
 
-/// Units that must not start. Later steps unmask NetworkManager and ssh. The other units would only waste
-/// time.
-const MASKED: [&str; 9] = [
-    "ssh.service",
+/// Units that must not start. Later steps unmask NetworkManager. The others would only waste time.
+const MASKED: [&str; 7] = [
     "NetworkManager.service",
     "NetworkManager-wait-online.service",
     "e2scrub_reap.service",
@@ -58,7 +56,6 @@ const MASKED: [&str; 9] = [
     "getty@tty1.service",
     "apt-daily.timer",
     "apt-daily-upgrade.timer",
-    "man-db.timer",
 ];
 
 pub(crate) struct Guest {
@@ -69,15 +66,15 @@ pub(crate) struct Guest {
 }
 
 impl Guest {
-    /// Boots the system in `tarball` on `lan`, with these `files` in root's home.
-    pub(crate) fn boot(tarball: &Path, files: &[&Path], lan: &Lan) -> Result<Self> {
+    /// Boots the system in `tarball` on `lan`, with `package` in root's home.
+    pub(crate) fn boot(tarball: &Path, package: &Path, lan: &Lan) -> Result<Self> {
         let (folder, host) = (Scratch::new()?, Host::new("emulator")?);
         let at = |name: &str| folder.join(name).display().to_string();
         let (root, disk) = (at("root"), at("disk"));
         fs::create_dir(&root)?;
         let tarball = tarball.display().to_string();
         host.run("tar", &["--xattrs", "--xattrs-include=*", "-xf", &tarball, "-C", &root])?;
-        prepare_root(Path::new(&root), files)?;
+        prepare_root(Path::new(&root), package)?;
         host.run("mke2fs", &["-q", "-t", "ext4", "-d", &root, &disk, "2G"])?;
 
         emulator::connect(&host, lan)?;
@@ -120,30 +117,6 @@ impl Guest {
         Ok(())
     }
 
-    /// Repeats a command until its output contains `expected`, and prints the lines that do.
-    pub(crate) fn wait_for(&mut self, command: &str, expected: &str) -> Result<()> {
-        let poll = format!("{command} | grep -F '{expected}' && exit");
-        self.show(&format!("for _ in $(seq 60); do {poll}; sleep 1; done; {command}; false"))
-            .map(drop)
-    }
-
-    /// Appends to a file. `text` must have no single quote, backslash or percent sign.
-    pub(crate) fn append(&mut self, path: &str, text: &str) -> Result<()> {
-        self.show(&format!("printf '{}' >> {path}", text.replace('\n', "\\n"))).map(drop)
-    }
-
-    /// The process ids of a unit's daemon and guard.
-    pub(crate) fn processes(&mut self, unit: &str) -> Result<String> {
-        let daemon = format!("$(systemctl show -p MainPID --value {unit})");
-        self.run(&format!("daemon={daemon}; echo $daemon; pgrep -P $daemon -f guard"))
-    }
-
-    /// Sends the signals that keepalived survives to all processes of a unit.
-    pub(crate) fn send_harmless_signals(&mut self, unit: &str) -> Result<()> {
-        self.show(&format!("for name in USR1 USR2 HUP; do systemctl kill -s $name {unit}; done"))
-            .map(drop)
-    }
-
     /// Sends a shell line to the guest without waiting for it to finish.
     pub(crate) fn send(&mut self, line: &str) -> Result<()> {
         Ok(writeln!(self.shell.get_mut(), "{line}")?)
@@ -168,16 +141,11 @@ impl Guest {
     }
 }
 
-fn prepare_root(root: &Path, files: &[&Path]) -> Result<()> {
+fn prepare_root(root: &Path, package: &Path) -> Result<()> {
     for (path, text) in FILES {
         fs::write(root.join(path), text).context(path)?;
     }
-    for file in files {
-        let copy = root.join("root").join(file.file_name().context("a file's name")?);
-        fs::copy(file, copy).with_context(|| file.display().to_string())?;
-    }
-    // Indexing the manual pages would take a minute at each installation.
-    fs::remove_file(root.join("var/lib/man-db/auto-update")).context("man-db")?;
+    fs::copy(package, root.join("root/leasehold.deb")).context("the package")?;
     let units = root.join("etc/systemd/system");
     for unit in ENABLED.map(Path::new) {
         let name = unit.file_name().context("a unit's name")?;

@@ -2,12 +2,12 @@
 //! VIP.
 
 use std::net::IpAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use leasehold_lab::cluster::{Cluster, Plan};
-use leasehold_lab::{Host, Observation, Observer, Returns, Scratch};
+use leasehold_lab::{Observation, Observer, Returns, find_binary};
 use leasehold_tests::emulator;
 
 use crate::guest::{self, Guest};
@@ -24,23 +24,16 @@ pub(crate) struct GuestWithPeers {
     pub(crate) guest: Guest,
     /// ds1 and ds2, which run natively.
     pub(crate) peers: Cluster,
-    /// The directory that contains the peers' binary.
-    folder: Scratch,
-    packages: PathBuf,
 }
 
 impl GuestWithPeers {
-    /// The directory `packages` contains `debian.tar`, `old.deb`, `new.deb` and `new.rpm`. The peers
-    /// start with the old version.
-    pub(crate) fn start(packages: &Path) -> Result<Self> {
-        let folder = Scratch::new()?;
-        let [tarball, old, new] =
-            ["debian.tar", "old.deb", "new.deb"].map(|name| packages.join(name));
-        let binary = unpack(&old, &folder)?;
-        let plan = Plan { directors: 2, profile: "wan", logs_grants: true, ..Plan::new(binary) };
-        let peers = Cluster::start(&plan)?;
-        let guest = Guest::boot(&tarball, &[&old, &new, &packages.join("new.rpm")], &peers.lan)?;
-        Ok(Self { guest, peers, folder, packages: packages.to_owned() })
+    /// `folder` contains `debian.tar` and `leasehold.deb`.
+    pub(crate) fn start(folder: &Path) -> Result<Self> {
+        let plan = Plan::new(find_binary()?);
+        let peers =
+            Cluster::start(&Plan { directors: 2, profile: "wan", logs_grants: true, ..plan })?;
+        let package = folder.join("leasehold.deb");
+        Ok(Self { guest: Guest::boot(&folder.join("debian.tar"), &package, &peers.lan)?, peers })
     }
 
     pub(crate) fn show(&mut self, line: &str) -> Result<String> {
@@ -49,16 +42,6 @@ impl GuestWithPeers {
 
     pub(crate) fn expect(&mut self, line: &str, expected: &str) -> Result<()> {
         self.guest.expect(line, expected)
-    }
-
-    pub(crate) fn upgrade_peers(&mut self) -> Result<()> {
-        unpack(&self.packages.join("new.deb"), &self.folder)?;
-        for peer in 0..2 {
-            self.peers.stop(peer)?;
-            self.peers.run(peer)?;
-            self.peers.wait_longer_for("a leader", LONG, || self.peers.leader())?;
-        }
-        Ok(())
     }
 
     fn observe(&self) -> Result<Observer> {
@@ -76,12 +59,12 @@ impl GuestWithPeers {
         &mut self,
         what: &str,
         limit: Duration,
-        act: impl FnOnce(&mut Self, &Observer) -> Result<()>,
+        act: impl FnOnce(&mut Self) -> Result<()>,
     ) -> Result<Observation> {
         self.wait_until_guest_answers()?;
         let observer = self.observe()?;
         observer.wait_for(VIP, Some(guest::MAC), LONG)?;
-        act(self, &observer)?;
+        act(self)?;
         observer.wait_for(VIP, Some(guest::MAC), LONG)?;
         let seen = observer.stop()?;
         let outage = seen.outage(VIP, seen.started_ns).map_or(0, |outage| outage.length_ns);
@@ -97,14 +80,4 @@ impl GuestWithPeers {
         ensure!(outage <= limit, "{what}: {limit:?} of silence are allowed");
         Ok(seen)
     }
-}
-
-/// Extracts the package and returns the path of its binary.
-pub(crate) fn unpack(package: &Path, folder: &Scratch) -> Result<PathBuf> {
-    let binary = folder.join("usr/bin/leasehold");
-    // A running program can be unlinked, but not overwritten.
-    let _ = std::fs::remove_file(&binary);
-    let [package, to] = [package, &folder.join(".")].map(|path| path.display().to_string());
-    Host::new("unpacker")?.run("dpkg-deb", &["--extract", &package, &to])?;
-    Ok(binary)
 }

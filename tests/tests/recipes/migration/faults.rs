@@ -1,13 +1,12 @@
 //! What `migrate` refuses, and faults during a rehearsal or a switch.
 
 use leasehold_lab::cluster::SOON;
-use leasehold_lab::{Process, Program, Result, Signal, find_binary};
+use leasehold_lab::{Process, Result};
+use leasehold_tests::eventually;
 
 use super::round_trip::{changes_nothing, switch};
 use super::setup::Setup;
-use super::site::KeepalivedHosts;
-
-pub(super) const CLUSTER_FILE: &str = "/etc/leasehold/cluster.toml";
+use super::site::{CLUSTER_FILE, KEEPALIVED_CONF, KeepalivedHosts};
 
 #[track_caller]
 pub(super) fn assert_refused(result: Result<String>, reason: &str) {
@@ -15,127 +14,130 @@ pub(super) fn assert_refused(result: Result<String>, reason: &str) {
     assert!(error.contains(reason), "{error}");
 }
 
+/// Changes the cluster file of ds1 with a script for sed, and reloads it.
+pub(super) fn edit(site: &KeepalivedHosts, script: &str) -> Result<String> {
+    site.shell(0, &format!("sed -i '{script}' {CLUSTER_FILE}; leasehold reload"))
+}
+
 #[test]
 fn a_check_runs_once_it_is_allowed_and_must_pass_before_the_switch() -> Result<()> {
     let mut setup = Setup::read("init_fail");
     setup.conf = setup.conf.replace("--quiet", "--needs-environment");
-    let mut site = KeepalivedHosts::start(setup)?;
-    changes_nothing(&mut site, |site| {
-        assert!(site.begin_rehearsal()?.contains("/etc/lab/check"));
+    let site = KeepalivedHosts::start(setup)?;
+    changes_nothing(&site, || {
+        assert!(site.set_up()?.contains("/etc/lab/check"));
         assert!(site.migrate("status").is_err());
         assert!(site.migrate("switch --ignore-failing-checks").is_err());
         Ok(())
     })?;
-    for node in site.directors() {
-        assert!(!node.host.file("/run/checked-by-leasehold").exists());
+    for director in &site.directors {
+        director.run("test -e /run/checked-by-keepalived; test ! -e /run/checked-by-leasehold")?;
     }
-    changes_nothing(&mut site, |site| {
+    changes_nothing(&site, || {
         site.migrate("allow-scripts")?;
-        site.wait_for_report(|report| report["failing_checks"].to_string().contains("ready"))?;
+        site.wait_for_report(|report| report["failing_checks"].to_string().contains("ready"));
         assert!(site.migrate("switch").is_err());
 
-        let mended = site.read(0, CLUSTER_FILE).replace("--needs-environment", "--quiet");
-        site.write(0, CLUSTER_FILE, &mended);
-        site.cluster.cli(0, &["reload"])?;
-        site.wait_for_report(|report| report["scripts"].to_string().contains("--quiet"))?;
+        edit(&site, "s/--needs-environment/--quiet/")?;
+        site.wait_for_report(|report| report["scripts"].to_string().contains("--quiet"));
         site.migrate("allow-scripts")?;
-        site.wait_until_passing()?;
+        site.wait_until_passing();
         site.migrate("status").map(drop)
     })?;
-    switch(&mut site, |site| site.migrate("switch").map(drop)).map(drop)
+    switch(&site, || site.migrate("switch").map(drop)).map(drop)
 }
 
 #[test]
 fn a_rehearsal_outlasts_the_faults_of_both_programs() -> Result<()> {
-    let mut site = KeepalivedHosts::start(Setup::read("virtual_mac"))?;
-    changes_nothing(&mut site, |site| {
+    let site = KeepalivedHosts::start(Setup::read("virtual_mac"))?;
+    changes_nothing(&site, || {
         site.rehearse()?;
-        let cluster = &mut site.cluster;
-        cluster.stop(0)?;
-        cluster.run(0)?;
-        cluster.daemon(0)?.kill(Signal::SIGKILL)?;
-        cluster
-            .wait_for("the guard", |this| this.daemon(0).ok()?.tree().is_empty().then_some(()))?;
-        cluster.mark_down(0);
-        cluster.run(0)?;
-        cluster.daemon(0)?.kill_tree()?;
-        cluster.mark_down(0);
-        cluster.cli(0, &["close"])?;
-        cluster.cli(0, &["close", "--all"])?;
-        cluster.run(0)?;
-        site.wait_until_passing().map(drop)
+        site.shell(0, "systemctl restart leasehold")?;
+        for (restarts, whom) in [(1, "main"), (2, "all")] {
+            site.shell(0, &format!("systemctl kill --kill-whom={whom} -s KILL leasehold"))?;
+            let unit = || site.shell(0, "systemctl show -p NRestarts -p SubState leasehold").ok();
+            let restarted = Some(format!("NRestarts={restarts}\nSubState=running\n"));
+            eventually("the restart", unit, |unit| *unit == restarted);
+        }
+        site.shell(
+            0,
+            "systemctl stop leasehold; leasehold close --all; systemctl start leasehold",
+        )?;
+        site.wait_until_passing();
+        Ok(())
     })?;
 
-    site.systemctl(0, "stop keepalived")?;
-    site.wait_for_report(|report| report["groups"][0]["keepalived"].to_string().contains("ds2"))?;
-    site.systemctl(1, "stop keepalived")?;
-    let requests = site.under_requests(|_| Ok(()))?;
+    site.shell(0, "systemctl stop keepalived")?;
+    site.wait_for_report(|report| report["groups"][0]["keepalived"].to_string().contains("ds2"));
+    site.shell(1, "systemctl stop keepalived")?;
+    let requests = site.under_requests(|| Ok(()))?;
     assert_eq!(requests.failed.len(), requests.begun as usize, "nobody may take the VIP");
-    let status = || site.cluster.cli(0, &["status"]).unwrap_or_default();
-    site.cluster
-        .eventually("the outage", status, |text| text.starts_with("DOWN: rehearsing; 0 of 1"))?;
+    let status = || site.directors[0].booted().attempt("leasehold status").text;
+    eventually("the outage", status, |text| text.starts_with("DOWN: rehearsing; 0 of 1"));
     site.start_every_keepalived()?;
-    site.wait_until_passing()?;
+    site.wait_until_passing();
     assert!(site.notified().is_empty(), "{:?}", site.notified());
     Ok(())
 }
 
 #[test]
 fn a_failed_switch_restores_keepalived_and_can_be_repeated() -> Result<()> {
-    let mut site = KeepalivedHosts::start(Setup::read("notify_backup_stops_the_service"))?;
-    site.write(0, "/etc/lab/before-stop", "echo 'Access denied' >&2; exit 4");
-    changes_nothing(&mut site, |site| {
+    let site = KeepalivedHosts::start(Setup::read("notify_backup_stops_the_service"))?;
+    let drop_in = "/etc/systemd/system/keepalived.service.d/stay.conf";
+    site.directors[0].write(drop_in, "[Unit]\nRefuseManualStop=yes\n");
+    site.shell(0, "systemctl daemon-reload")?;
+    changes_nothing(&site, || {
         site.rehearse()?;
-        assert_refused(site.migrate("switch"), "Access denied");
-        site.cluster.wait_for("keepalived", |_| site.is_keepalived(true).then_some(()))?;
-        site.wait_until_passing().map(drop)
+        assert_refused(site.migrate("switch"), "on ds1, `systemctl stop keepalived` failed");
+        site.wait_for_keepalived(true);
+        site.wait_until_passing();
+        Ok(())
     })?;
-    site.write(0, "/etc/lab/before-stop", "");
-    switch(&mut site, |site| site.migrate("switch").map(drop))?;
+    site.shell(0, &format!("rm {drop_in}; systemctl daemon-reload"))?;
+    switch(&site, || site.migrate("switch").map(drop))?;
 
     let is_named = || {
-        let status = site.cluster.status(0)?;
-        Some(status.to_string().contains("\"keepalived_running\""))
+        let status = site.json(0, "leasehold status");
+        status.is_object().then(|| status.to_string().contains("\"keepalived_running\""))
     };
     assert_eq!(is_named(), Some(false));
-    assert_refused(site.systemctl(1, "start keepalived"), "masked");
-    site.systemctl(1, "unmask keepalived")?;
-    for (words, runs) in [("start keepalived", true), ("stop keepalived", false)] {
-        site.systemctl(1, words)?;
-        site.cluster.eventually(words, is_named, |named| *named == Some(runs))?;
+    assert_refused(site.shell(1, "systemctl start keepalived"), "masked");
+    site.shell(1, "systemctl unmask keepalived")?;
+    for (verb, runs) in [("start", true), ("stop", false)] {
+        site.shell(1, &format!("systemctl {verb} keepalived"))?;
+        eventually(verb, is_named, |named| *named == Some(runs));
     }
-    site.stop_unit(0)?;
+    site.shell(0, "systemctl stop leasehold")?;
     site.shell(1, "leasehold migrate forget")?;
-    site.cluster.run(0)?;
-    let unit = || site.shell(0, "systemctl is-enabled keepalived || true").unwrap_or_default();
-    site.cluster.eventually("the mask's removal", unit, |unit| unit.contains("disabled")).map(drop)
+    site.shell(0, "systemctl start leasehold")?;
+    site.directors[0].booted().wait_for("systemctl is-enabled keepalived | grep disabled");
+    Ok(())
 }
 
 /// Starts a switch by hand, and waits for its first instruction.
 fn begin_by_hand(site: &KeepalivedHosts) -> Result<Process> {
-    let node = &site.directors()[0];
-    let program = Program::new("switch", find_binary()?).arg("--data-dir").arg(&node.data_dir);
-    let command = program.args(["migrate", "switch", "--by-hand"]).start(&node.host)?;
+    let command = site.directors[0].booted().spawn("leasehold migrate switch --by-hand")?;
     command.wait_for_line("keepalived on ds2", SOON)?;
     Ok(command)
 }
 
 #[test]
 fn a_switch_by_hand_waits_for_the_operator_and_can_be_cancelled() -> Result<()> {
-    let mut site = KeepalivedHosts::start(Setup::read("notify_backup_stops_the_service"))?;
-    changes_nothing(&mut site, |site| {
+    let site = KeepalivedHosts::start(Setup::read("notify_backup_stops_the_service"))?;
+    changes_nothing(&site, || {
         site.rehearse()?;
-        let command = begin_by_hand(site)?;
+        let command = begin_by_hand(&site)?;
         site.migrate("cancel")?;
         assert!(!command.wait(SOON)?.success());
-        site.wait_until_passing().map(drop)
+        site.wait_until_passing();
+        Ok(())
     })?;
-    switch(&mut site, |site| {
-        let command = begin_by_hand(site)?;
+    switch(&site, || {
+        let command = begin_by_hand(&site)?;
         let mark = command.mark();
-        site.systemctl(1, "disable --now keepalived")?;
+        site.shell(1, "systemctl disable --now keepalived")?;
         command.wait_for_line_after(mark, "keepalived on ds1", SOON)?;
-        site.systemctl(0, "disable --now keepalived")?;
+        site.shell(0, "systemctl disable --now keepalived")?;
         assert!(command.wait(SOON)?.success(), "{:?}", command.output());
         Ok(())
     })
@@ -144,30 +146,64 @@ fn a_switch_by_hand_waits_for_the_operator_and_can_be_cancelled() -> Result<()> 
 
 #[test]
 fn a_refused_or_cancelled_rehearsal_leaves_nothing_to_apply() -> Result<()> {
-    let mut site = KeepalivedHosts::start(Setup::read("notify_backup_stops_the_service"))?;
-    changes_nothing(&mut site, |site| {
-        let (members, conf) = (site.read(0, CLUSTER_FILE), site.read(0, "/run/ds2.conf"));
-        let block = "static_ipaddress {\n    192.168.1.9/24 dev eth0\n}\n";
-        site.write(0, "/run/ds2.conf", &format!("{conf}{block}"));
-        assert_refused(site.begin_rehearsal(), "static_ipaddress");
-        site.write(
-            0,
-            "/run/ds2.conf",
-            &format!("{conf}global_defs {{\nshutdown_script /bin/true\n}}\n"),
-        );
-        assert_refused(site.begin_rehearsal(), "shutdown_script would run");
-        assert_eq!(site.read(0, CLUSTER_FILE), members);
+    let site = KeepalivedHosts::start(Setup::read("virtual_mac").without_notify_scripts())?;
+    changes_nothing(&site, || {
+        site.start_cluster_by_hand("")?;
+        let ds1 = &site.directors[0];
+        let members = ds1.read(CLUSTER_FILE);
+        let conf = ds1.read("/root/ds2.conf");
+        for (block, reason) in [
+            ("static_ipaddress {\n    192.168.1.9/24 dev eth0\n}\n", "static_ipaddress"),
+            ("global_defs {\nshutdown_script /bin/true\n}\n", "shutdown_script would run"),
+        ] {
+            ds1.write("/root/ds2.conf", &format!("{conf}{block}"));
+            assert_refused(site.import_copies(), reason);
+        }
+        assert_eq!(ds1.read(CLUSTER_FILE), members);
 
-        site.write(0, "/run/ds2.conf", &conf);
-        site.rehearse()?;
-        let rehearsed =
-            site.cluster.status(0).expect("a status")["cluster"]["revision"].to_string();
+        ds1.write("/root/ds2.conf", &conf);
+        site.import_copies()?;
+        site.wait_until_passing();
+        let rehearsed = &site.json(0, "leasehold status")["cluster"]["revision"];
         site.migrate("cancel")?;
         assert!(site.migrate("switch").is_err());
-        assert_refused(site.cluster.cli(0, &["rollback", &rehearsed]), "cancelled rehearsal");
-        site.cluster.cli(0, &["reload"])?;
-        assert_eq!(site.cluster.instance("web"), None);
-        site.rehearse()
+        assert_refused(ds1.run(&format!("leasehold rollback {rehearsed}")), "cancelled rehearsal");
+        ds1.run("leasehold reload")?;
+        assert_eq!(site.json(0, "leasehold status")["instances"], serde_json::json!([]));
+        site.import_copies()?;
+        site.wait_until_passing();
+        Ok(())
+    })
+    .map(drop)
+}
+
+#[test]
+fn a_test_vip_is_removed_as_the_refusal_says() -> Result<()> {
+    let site = KeepalivedHosts::start(Setup::read("unicast_pair").without_notify_scripts())?;
+    site.start_cluster_by_hand(
+        "[instance.test]\ninterface = 'eth0'\nvirtual_router_id = 9\n\
+         virtual_ipaddress = ['192.168.1.99/24']\n",
+    )?;
+    site.shell(0, "leasehold wait")?;
+    let remedy = "leasehold instance rm test --allow-empty";
+    assert_refused(site.import_copies(), remedy);
+    site.shell(0, remedy)?;
+    site.import_copies()?;
+    site.wait_until_passing();
+    site.migrate("switch").map(drop)
+}
+
+#[test]
+fn a_first_start_with_keepaliveds_vip_and_a_stop_change_nothing() -> Result<()> {
+    let site = KeepalivedHosts::start(Setup::read("notify_stop_stops_the_service"))?;
+    let conf = site.directors[1].read(KEEPALIVED_CONF);
+    site.directors[0].write("/root/ds2.conf", &conf);
+    let import = "leasehold import ds1=/etc/keepalived/keepalived.conf ds2=ds2.conf 2>/dev/null";
+    changes_nothing(&site, || {
+        site.start_cluster_by_hand(&site.shell(0, import)?)?;
+        site.directors[0].booted().wait_for("leasehold health | grep 'keepalived still serves'");
+        site.under_requests(|| Ok(()))?;
+        site.directors.iter().try_for_each(|host| host.run("systemctl stop leasehold").map(drop))
     })
     .map(drop)
 }

@@ -3,6 +3,7 @@
 mod acting_scripts;
 mod client;
 mod faults;
+mod machine;
 mod round_trip;
 mod setup;
 mod site;

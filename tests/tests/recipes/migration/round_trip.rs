@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use leasehold_lab::cluster::SOON;
 use leasehold_lab::{Observation, Result, Returns, vm};
-use leasehold_tests::{assert_outages_below, examples, longest_outage};
+use leasehold_tests::{assert_outages_below, eventually, examples, longest_outage};
 
 use super::client::Rounds;
-use super::setup::Setup;
-use super::site::KeepalivedHosts;
+use super::setup::{Setup, for_director};
+use super::site::{KEEPALIVED_CONF, KeepalivedHosts};
 
 const OUTAGE_MAX: Duration = Duration::from_secs(1);
 
@@ -57,31 +57,27 @@ fn with_ipvs(name: &str) -> Result<()> {
 }
 
 #[test]
-fn the_commands_of_the_manual() -> Result<()> {
+fn the_commands_of_the_manual_for_hosts_without_ssh() -> Result<()> {
     let blocks = examples("migrating.md", "sh");
-    // `cluster/setup` runs the first block.
-    let [_setup, move_in @ .., stop, start] = &blocks[..] else { panic!("{blocks:?}") };
-    let close = stop.strip_prefix("systemctl disable --now leasehold\n").expect("the stop");
-    let mut site = KeepalivedHosts::start(Setup::read("init_fail"))?;
-    site.shell(0, "cp /etc/keepalived/keepalived.conf ds1.conf")?;
-    switch(&mut site, |site| site.shell(0, &move_in.concat()).map(drop))?;
-    for director in [1, 0] {
-        site.stop_unit(director)?;
-        site.shell(director, close)?;
-    }
-    (0..2).try_for_each(|director| site.shell(director, start).map(drop))?;
-    site.wait_for_masters()
+    // `cluster/setup` runs the first block, and `go_back` the last two.
+    let [_setup, move_in @ .., _, _] = &blocks[..] else { panic!("{blocks:?}") };
+    let site = KeepalivedHosts::start(Setup::read("init_fail").without_notify_scripts())?;
+    site.start_cluster_by_hand("")?;
+    switch(&site, || site.shell(0, &move_in.concat()).map(drop))?;
+    go_back(&site).map(drop)
 }
 
 fn round_trip(name: &str) -> Result<()> {
-    let mut site = KeepalivedHosts::start(Setup::read(name))?;
+    let site = KeepalivedHosts::start(Setup::read(name))?;
     let network = site.state("network-state");
-    let rehearsal = changes_nothing(&mut site, |site| site.rehearse())?;
-    let (requests, seen) = switch(&mut site, |site| site.migrate("switch").map(drop))?;
-    let way_back = go_back(&mut site)?;
+    let rehearsal = changes_nothing(&site, || site.rehearse())?;
+    let (requests, seen) = switch(&site, || site.migrate("switch").map(drop))?;
+    let way_back = go_back(&site)?;
     let changes = || site.changes("network-state", &network);
-    site.cluster.eventually("the hosts to be as they were", changes, Vec::is_empty)?;
-    site.assert_files_unchanged();
+    eventually("the hosts to be as they were", changes, Vec::is_empty);
+    for (index, director) in site.directors.iter().enumerate() {
+        assert_eq!(director.read(KEEPALIVED_CONF), for_director(&site.setup.conf, index));
+    }
     println!(
         "{name}: rehearsal {} of {} requests failed; switch {} ms down, {} requests failed; \
          way back {} ms down; no duplicate",
@@ -96,8 +92,8 @@ fn round_trip(name: &str) -> Result<()> {
 
 /// Asserts that neither the client nor the hosts notice `work`.
 pub(super) fn changes_nothing(
-    site: &mut KeepalivedHosts,
-    work: impl FnOnce(&mut KeepalivedHosts) -> Result<()>,
+    site: &KeepalivedHosts,
+    work: impl FnOnce() -> Result<()>,
 ) -> Result<Rounds> {
     let before = ["network-state", "settings"].map(|script| (script, site.state(script)));
     let observer = site.observe()?;
@@ -114,17 +110,18 @@ pub(super) fn changes_nothing(
 
 /// Asserts that `work` replaces keepalived quickly, and moves no VIP to another host.
 pub(super) fn switch(
-    site: &mut KeepalivedHosts,
-    work: impl FnOnce(&KeepalivedHosts) -> Result<()>,
+    site: &KeepalivedHosts,
+    work: impl FnOnce() -> Result<()>,
 ) -> Result<(Rounds, Observation)> {
     let observer = site.observe()?;
-    let requests = site.under_requests(|site| {
-        work(site)?;
+    let requests = site.under_requests(|| {
+        work()?;
         assert_eq!(site.misplaced_vips(), []);
-        site.cluster.wait_for("keepalived's unit", |_| site.is_keepalived(false).then_some(()))?;
+        site.wait_for_keepalived(false);
         let is_complete = |calls: &Vec<_>| calls.len() == site.setup.notified.len();
-        site.cluster.eventually("the notify scripts", || site.notified(), is_complete)?;
-        site.wait_for_service()
+        eventually("the notify scripts", || site.notified(), is_complete);
+        site.wait_for_service();
+        Ok(())
     })?;
     let seen = observer.stop()?;
     assert_one_host_answered(&seen);
@@ -136,23 +133,23 @@ pub(super) fn switch(
     Ok((requests, seen))
 }
 
-pub(super) fn go_back(site: &mut KeepalivedHosts) -> Result<Observation> {
+/// Follows the manual's way back.
+pub(super) fn go_back(site: &KeepalivedHosts) -> Result<Observation> {
+    let blocks = examples("migrating.md", "sh");
+    let [.., stop, start] = &blocks[..] else { panic!("{blocks:?}") };
     let observer = site.observe()?;
     if site.setup.back_without_quorum {
-        for member in 1..site.cluster.nodes().len() {
-            site.cluster.daemon(member)?.kill_tree()?;
-            site.cluster.mark_down(member);
+        for member in site.directors[1..].iter().chain(&site.witness) {
+            member.run(
+                "systemctl kill -s KILL 'leasehold*.service'; systemctl stop 'leasehold*.service'",
+            )?;
         }
     }
-    let mut directors = Vec::from_iter(0..site.directors().len());
+    let mut directors = Vec::from_iter(0..site.directors.len());
     directors.sort_by_key(|director| *director == site.first_master());
-    for director in directors {
-        if site.cluster.is_up(director) {
-            site.stop_unit(director)?;
-        }
-        site.shell(director, "leasehold close --all")?;
-    }
-    site.start_first_keepalived()?;
+    directors.into_iter().try_for_each(|director| site.shell(director, stop).map(drop))?;
+    site.shell(site.first_master(), start)?;
+    site.wait_for_service();
     // A router forwards even without its VIP, while its neighbours remember it.
     observer.wait_for_all(SOON)?;
     // When one keepalived preempts another, both answer for a moment.

@@ -1,7 +1,7 @@
 //! A keepalived set-up, as a file in `data/migration/setups` describes it.
 //!
-//! The directors have the host numbers 1 to 3, and the client has 50. Their network also has
-//! fd00:1::/64. The network behind the directors, at their `eth1`, is 10.9.0.0/24.
+//! The directors have the host numbers 1 to 3, the witness has 4, and the client has 50. Their network
+//! also has fd00:1::/64. The network behind the directors, at their `eth1`, is 10.9.0.0/24.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,7 +13,7 @@ use serde::Deserialize;
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Setup {
     /// The default is a pair with a witness.
-    pub directors: Option<usize>,
+    pub directors: Option<u16>,
     pub witness: Option<bool>,
     pub subnet: Option<String>,
     pub interface: Option<String>,
@@ -49,6 +49,13 @@ impl Setup {
     pub(super) fn read(name: &str) -> Self {
         let path = root().join(format!("tests/data/migration/setups/{name}.toml"));
         toml::from_str(&std::fs::read_to_string(path).expect("the file")).expect("a set-up")
+    }
+
+    pub(super) fn without_notify_scripts(mut self) -> Self {
+        let lines = self.conf.split_inclusive('\n');
+        self.conf = lines.filter(|line| !line.trim_start().starts_with("notify")).collect();
+        self.notified.clear();
+        self
     }
 }
 

@@ -1,46 +1,53 @@
-//! Hosts on which keepalived serves a set-up, beside a cluster that has only members.
+//! Hosts on which keepalived serves a set-up. They have Leasehold, but no cluster yet.
 
-use std::fs;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_lab::cluster::{Cluster, Node, Plan, SOON};
-use leasehold_lab::{Host, Lan, Observer, Result, find_binary, vm};
-use leasehold_tests::systemctl::{self, KEEPALIVED_CONF};
+use leasehold_lab::cluster::SOON;
+use leasehold_lab::peers::nginx::Nginx;
+use leasehold_lab::{Host, Lan, Observer, Result, vm};
+use leasehold_tests::eventually;
 use serde_json::Value;
 
 use super::client::{self, Rounds};
+use super::machine::{Machine, copy_scripts};
 use super::setup::{Setup, for_director};
+
+pub(super) const CLUSTER_FILE: &str = "/etc/leasehold/cluster.toml";
+pub(super) const KEEPALIVED_CONF: &str = "/etc/keepalived/keepalived.conf";
 
 pub(super) struct KeepalivedHosts {
     pub setup: Setup,
-    pub cluster: Cluster,
+    pub directors: Vec<Machine>,
+    pub witness: Option<Machine>,
+    servers: Vec<Nginx>,
+    client: Host,
     observer_host: Host,
-    behind: Lan,
+    lan: Arc<Lan>,
+    behind: Arc<Lan>,
 }
 
 impl KeepalivedHosts {
     pub(super) fn start(setup: Setup) -> Result<Self> {
-        let shipped = Plan::as_shipped(find_binary()?);
-        let or = |text: &Option<String>, usual: &'static str| -> &'static str {
-            text.clone().map_or(usual, |text| &*text.leak())
+        let subnet = setup.subnet.as_deref().unwrap_or("192.168.1.0/24");
+        let lan = Arc::new(Lan::new("service", subnet, Some("fd00:1::/64"))?);
+        let behind = Arc::new(Lan::new("behind", "10.9.0.0/24", None)?);
+        let interface = setup.interface.as_deref().unwrap_or("eth0");
+        let director = |nth| {
+            Machine::start(&format!("ds{nth}"), &[(&lan, interface, nth), (&behind, "eth1", nth)])
         };
-        let cluster = Cluster::start(&Plan {
-            directors: setup.directors.unwrap_or(2),
-            witness: setup.witness.unwrap_or(true),
-            profile: if vm::inside() { "wan" } else { shipped.profile },
-            subnet: or(&setup.subnet, shipped.subnet),
-            subnet6: Some("fd00:1::/64"),
-            interface: or(&setup.interface, shipped.interface),
-            cluster_file: true,
-            own_pins: true,
-            env: systemctl::ENV,
-            ..shipped
-        })?;
-        let observer_host = Host::new("observer")?;
-        cluster.lan.attach(&observer_host, "eth0", 51)?;
-        let behind = Lan::new("behind", "10.9.0.0/24", None)?;
-        let site = Self { setup, cluster, observer_host, behind };
+        let witness = || Machine::start("web1", &[(&lan, "eth0", 4)]);
+        let mut site = Self {
+            directors: (1..=setup.directors.unwrap_or(2)).map(director).collect::<Result<_>>()?,
+            witness: setup.witness.unwrap_or(true).then(witness).transpose()?,
+            servers: Vec::new(),
+            client: Host::new("client")?,
+            observer_host: Host::new("observer")?,
+            setup,
+            lan,
+            behind,
+        };
         site.prepare_directors()?;
         site.prepare_client_and_servers()?;
         if site.setup.conf.contains("nopreempt") {
@@ -51,95 +58,76 @@ impl KeepalivedHosts {
     }
 
     fn prepare_directors(&self) -> Result<()> {
-        for (index, (node, nth)) in self.directors().iter().zip(1..).enumerate() {
-            self.behind.attach(&node.host, "eth1", nth)?;
-            systemctl::install(&node.host)?;
-            // The package sets these.
-            for name in ["arp_ignore", "arp_announce", "promote_secondaries"] {
-                node.host.sysctl(&format!("net.ipv4.conf.all.{name}"), "1")?;
-            }
-            node.host.run("sh", &["-ec", &for_director(&self.setup.prepare, index)])?;
-            let conf = for_director(&self.setup.conf, index);
-            self.write(index, KEEPALIVED_CONF, &conf);
-            self.write(0, &imported_path(index), &conf);
+        for (index, director) in self.directors.iter().enumerate() {
+            director.run(&for_director(&self.setup.prepare, index))?;
+            director.write(KEEPALIVED_CONF, &for_director(&self.setup.conf, index));
             if self.setup.server.is_empty() && !self.setup.scripts_run_service {
-                self.systemctl(index, "start web")?;
+                director.run("systemctl start nginx")?;
             }
+        }
+        for other in self.directors[1..].iter().chain(&self.witness) {
+            self.shell(0, &format!("echo {} {} >>/etc/hosts", self.address(other), other.name()))?;
         }
         Ok(())
     }
 
-    fn prepare_client_and_servers(&self) -> Result<()> {
+    fn prepare_client_and_servers(&mut self) -> Result<()> {
+        self.lan.attach(&self.observer_host, "eth0", 51)?;
+        self.lan.attach(&self.client, "eth0", 50)?;
         // This link only receives the replies of real servers behind a tunnel.
-        self.behind.attach(&self.cluster.client, "eth1", 50)?;
-        self.cluster.client.ip("route flush dev eth1")?;
-        self.cluster.client.run("sh", &["-ec", &self.setup.prepare_client])?;
+        self.behind.attach(&self.client, "eth1", 50)?;
+        self.client.ip("route flush dev eth1")?;
+        self.client.run("sh", &["-ec", &self.setup.prepare_client])?;
         for server in &self.setup.server {
             let host = Host::new("server")?;
-            let lan = if server.behind { &self.behind } else { &self.cluster.lan };
+            let lan = if server.behind { &self.behind } else { &self.lan };
             lan.attach(&host, "eth0", server.nth)?;
-            systemctl::install(&host)?;
+            copy_scripts(&host.file("/etc/lab"));
             host.run("sh", &["-ec", &server.prepare])?;
-            systemctl::run(&host, "start web")?;
+            self.servers.push(Nginx::start(&host)?);
         }
         Ok(())
     }
 
-    pub(super) fn directors(&self) -> &[Node] {
-        &self.cluster.nodes()[..self.setup.directors.unwrap_or(2)]
+    fn address(&self, machine: &Machine) -> IpAddr {
+        self.lan.port(machine.network()).expect("a port").v4.expect("an address").into()
     }
 
-    /// A director's file, or nothing if it does not exist.
-    pub(super) fn read(&self, director: usize, path: &str) -> String {
-        fs::read_to_string(self.directors()[director].host.file(path)).unwrap_or_default()
-    }
-
-    pub(super) fn write(&self, director: usize, path: &str, text: &str) {
-        fs::write(self.directors()[director].host.file(path), text).expect("a director's file");
-    }
-
-    pub(super) fn systemctl(&self, director: usize, words: &str) -> Result<String> {
-        systemctl::run(&self.directors()[director].host, words)
-    }
-
-    /// Stops a daemon, and runs the unit's `ExecStopPost`.
-    pub(super) fn stop_unit(&mut self, director: usize) -> Result<()> {
-        self.cluster.stop(director)?;
-        self.cluster.cli(director, &["close"]).map(drop)
+    /// Runs shell commands on a director.
+    pub(super) fn shell(&self, director: usize, commands: &str) -> Result<String> {
+        self.directors[director].run(commands)
     }
 
     /// The master of the first VIP.
     pub(super) fn first_master(&self) -> usize {
-        let master = self.setup.masters.values().next();
-        self.directors().iter().position(|node| Some(&node.name) == master).expect("a master")
+        let master = self.setup.masters.values().next().expect("a VIP");
+        self.directors.iter().position(|director| director.name() == master).expect("a master")
     }
 
     pub(super) fn start_first_keepalived(&self) -> Result<()> {
-        self.systemctl(self.first_master(), "enable --now keepalived")?;
-        self.wait_for_service()
-    }
-
-    pub(super) fn start_every_keepalived(&self) -> Result<()> {
-        for director in 0..self.directors().len() {
-            self.systemctl(director, "enable --now keepalived")?;
-        }
-        self.wait_for_masters()
+        self.shell(self.first_master(), "systemctl enable --now keepalived")?;
+        self.wait_for_service();
+        Ok(())
     }
 
     /// Waits until each VIP is on its master alone, and the client is served.
-    pub(super) fn wait_for_masters(&self) -> Result<()> {
-        self.cluster.eventually("the masters", || self.misplaced_vips(), Vec::is_empty)?;
-        self.wait_for_service()
+    pub(super) fn start_every_keepalived(&self) -> Result<()> {
+        for director in &self.directors {
+            director.run("systemctl enable --now keepalived")?;
+        }
+        eventually("the masters", || self.misplaced_vips(), Vec::is_empty);
+        self.wait_for_service();
+        Ok(())
     }
 
     /// Each VIP that its master lacks or another director has, with that director.
     pub(super) fn misplaced_vips(&self) -> Vec<(IpAddr, &str)> {
         let mut misplaced = Vec::new();
-        for node in self.directors() {
-            let bound = node.host.ip("-brief address").expect("the addresses");
+        for director in &self.directors {
+            let bound = director.network().ip("-brief address").expect("the addresses");
             for (vip, master) in &self.setup.masters {
-                if bound.contains(&format!(" {vip}/")) != (*master == node.name) {
-                    misplaced.push((*vip, node.name.as_str()));
+                if bound.contains(&format!(" {vip}/")) != (master == director.name()) {
+                    misplaced.push((*vip, director.name()));
                 }
             }
         }
@@ -147,22 +135,18 @@ impl KeepalivedHosts {
     }
 
     /// Waits for several replies in a row, because real servers take turns.
-    pub(super) fn wait_for_service(&self) -> Result<()> {
+    #[track_caller]
+    pub(super) fn wait_for_service(&self) {
         let targets = self.targets().repeat(4);
-        self.cluster
-            .wait_for("replies", |this| client::is_served(&this.client, &targets).then_some(()))
+        eventually("replies", || client::is_served(&self.client, &targets), |served| *served);
     }
 
     fn targets(&self) -> Vec<IpAddr> {
         self.setup.targets.clone().unwrap_or_else(|| self.setup.masters.keys().copied().collect())
     }
 
-    pub(super) fn under_requests(
-        &mut self,
-        work: impl FnOnce(&mut Self) -> Result<()>,
-    ) -> Result<Rounds> {
-        let (host, targets) = (self.cluster.client.clone(), self.targets());
-        client::during(&host, &targets, || work(self))
+    pub(super) fn under_requests(&self, work: impl FnOnce() -> Result<()>) -> Result<Rounds> {
+        client::during(&self.client, &self.targets(), work)
     }
 
     /// Observes the VIPs on the client's network.
@@ -171,63 +155,111 @@ impl KeepalivedHosts {
         vips.retain(|vip| !vip.to_string().starts_with("10.9.0."));
         // A probe of a macvlan waits for a kernel worker, and each probe slows the virtual machine.
         let delay = Duration::from_millis(if vm::inside() { 1280 } else { 640 });
-        let observer = self.cluster.lan.observe_delayed(&self.observer_host, &vips, delay)?;
+        let observer = self.lan.observe_delayed(&self.observer_host, &vips, delay)?;
         observer.wait_for_all(SOON)?;
         Ok(observer)
     }
 
-    /// Runs `leasehold migrate` on ds1, with these space-separated arguments.
-    pub(super) fn migrate(&self, words: &str) -> Result<String> {
-        self.cluster.cli(0, &["migrate"].into_iter().chain(words.split(' ')).collect::<Vec<_>>())
+    /// Runs `leasehold setup --from-keepalived` on ds1, which begins the rehearsal.
+    pub(super) fn set_up(&self) -> Result<String> {
+        let names = Vec::from_iter(self.directors.iter().map(Machine::name)).join(" ");
+        let witness = if self.witness.is_some() { "--witness web1" } else { "" };
+        // With VIPs on both networks, `setup` asks which of them the members use.
+        let is_router = self.setup.conf.contains("10.9.0.100");
+        let network = if is_router { "--network 192.168.1.0/24" } else { "" };
+        self.shell(
+            0,
+            &format!("leasehold setup {names} {witness} {network} --from-keepalived --yes"),
+        )
     }
 
-    pub(super) fn begin_rehearsal(&self) -> Result<String> {
-        let file =
-            |(index, node): (usize, &Node)| format!("{}={}", node.name, imported_path(index));
-        self.migrate(&self.directors().iter().enumerate().map(file).collect::<Vec<_>>().join(" "))
+    /// Starts a cluster without ssh, from a file that has the members and then `more`. ds1 gets a
+    /// copy of each keepalived.conf, named after its director.
+    pub(super) fn start_cluster_by_hand(&self, more: &str) -> Result<()> {
+        let profile = if vm::inside() { "profile = \"wan\"\n" } else { "" };
+        let mut file = format!("[cluster]\n{profile}");
+        for (table, members) in
+            [("directors", &self.directors[..]), ("witnesses", self.witness.as_slice())]
+        {
+            for member in members {
+                file += &format!("{table}.{} = \"{}\"\n", member.name(), self.address(member));
+            }
+        }
+        file += more;
+        let secret = self.shell(0, "mkdir -p /etc/leasehold; leasehold secret create >/dev/null 2>&1; cat /etc/leasehold/secret")?;
+        let start = |member: &Machine, folder: &str, secret: &str, unit: &str| {
+            member.write(&format!("{folder}/cluster.toml"), &file);
+            member.write(&format!("{folder}/secret"), secret);
+            member.run(&format!("chmod 600 {folder}/*; systemctl enable --now {unit}"))
+        };
+        for director in &self.directors {
+            start(director, "/etc/leasehold", &secret, "leasehold")?;
+            self.directors[0].write("/run/copy", &director.read(KEEPALIVED_CONF));
+            self.shell(0, &format!("mv /run/copy {}.conf", director.name()))?;
+        }
+        if let Some(witness) = &self.witness {
+            let secret = self.shell(0, "leasehold secret witness")?;
+            start(witness, "/etc/leasehold/shop", &secret, "leasehold-witness@shop")?;
+        }
+        let members = self.directors.len() + self.witness.iter().len();
+        let voters = || {
+            let status = self.json(0, "leasehold status");
+            let nodes = status["nodes"].as_array().into_iter().flatten();
+            nodes.filter(|node| node["voter"] == true && node["state"] == "up").count()
+        };
+        eventually("all members", voters, |voters| *voters == members);
+        Ok(())
     }
 
-    /// Begins a rehearsal, allows its scripts, and waits until it passes.
+    /// Runs `leasehold migrate` on ds1, with these arguments.
+    pub(super) fn migrate(&self, arguments: &str) -> Result<String> {
+        self.shell(0, &format!("leasehold migrate {arguments}"))
+    }
+
+    /// Imports the copies that [`Self::start_cluster_by_hand`] has made.
+    pub(super) fn import_copies(&self) -> Result<String> {
+        let files = self.directors.iter().map(|director| format!("{0}={0}.conf", director.name()));
+        self.migrate(&Vec::from_iter(files).join(" "))
+    }
+
+    /// Makes a cluster, begins a rehearsal, allows its scripts, and waits until it passes.
     pub(super) fn rehearse(&self) -> Result<()> {
-        self.begin_rehearsal()?;
-        if self.report()["scripts"].get(0).is_some() {
+        if vm::inside() {
+            self.start_cluster_by_hand("")?;
+            self.import_copies()?;
+        } else {
+            self.set_up()?;
+        }
+        if self.json(0, "leasehold migrate status")["scripts"].get(0).is_some() {
             self.migrate("allow-scripts")?;
         }
-        self.wait_until_passing().map(drop)
+        self.wait_until_passing();
+        Ok(())
     }
 
-    /// The output of `migrate status --json`, whatever its exit status.
-    pub(super) fn report(&self) -> Value {
-        let json = self.shell(0, "leasehold migrate status --json || true").expect("a shell");
-        serde_json::from_str(&json).unwrap_or_default()
+    /// A command's output with `--json`, whatever its exit status.
+    pub(super) fn json(&self, director: usize, command: &str) -> Value {
+        let text = self.shell(director, &format!("{command} --json 2>/dev/null || true"));
+        serde_json::from_str(&text.expect("a shell")).unwrap_or_default()
     }
 
-    /// Runs commands as an operator types them, in a director's `/run`.
-    pub(super) fn shell(&self, director: usize, commands: &str) -> Result<String> {
-        let node = &self.directors()[director];
-        let script = format!(
-            "cd /run; PATH=/etc/lab:$PATH; leasehold() {{ '{}' --data-dir '{}' \"$@\"; }}\n{commands}",
-            find_binary()?.display(),
-            node.data_dir.display()
-        );
-        node.host.run("sh", &["-ec", &script])
+    #[track_caller]
+    pub(super) fn wait_for_report(&self, is_right: impl Fn(&Value) -> bool) {
+        eventually("the report", || self.json(0, "leasehold migrate status"), is_right);
     }
 
-    pub(super) fn wait_for_report(&self, is_right: impl Fn(&Value) -> bool) -> Result<Value> {
-        self.cluster.eventually("the rehearsal's report", || self.report(), is_right)
-    }
-
-    pub(super) fn wait_until_passing(&self) -> Result<Value> {
-        self.wait_for_report(|report| report["passes"] == true)
+    #[track_caller]
+    pub(super) fn wait_until_passing(&self) {
+        self.wait_for_report(|report| report["passes"] == true);
     }
 
     /// The lines that a script of `data/migration/host` prints on the directors.
     pub(super) fn state(&self, script: &str) -> Vec<String> {
-        let of = |node: &Node| {
-            let text = node.host.run(&format!("/etc/lab/{script}"), &[]).expect("the script");
-            text.lines().map(|line| format!("{}: {line}", node.name)).collect::<Vec<_>>()
+        let of = |director: &Machine| {
+            let text = director.run(&format!("/etc/lab/{script}")).expect("the script");
+            Vec::from_iter(text.lines().map(|line| format!("{}: {line}", director.name())))
         };
-        self.directors().iter().flat_map(of).collect()
+        self.directors.iter().flat_map(of).collect()
     }
 
     /// The lines in which a script's [`state`](Self::state) differs from `before`.
@@ -240,8 +272,7 @@ impl KeepalivedHosts {
 
     /// The arguments of the notify scripts that Leasehold has run, for each director that ran any.
     pub(super) fn notified(&self) -> Vec<Vec<String>> {
-        let logs =
-            (0..self.directors().len()).map(|nth| self.read(nth, "/run/notified-by-leasehold"));
+        let logs = self.directors.iter().map(|host| host.read("/run/notified-by-leasehold"));
         logs.filter(|log| !log.is_empty())
             .map(|log| log.lines().map(str::to_owned).collect())
             .collect()
@@ -249,37 +280,15 @@ impl KeepalivedHosts {
 
     /// Whether keepalived is both active and enabled on every director, or else neither on any.
     pub(super) fn is_keepalived(&self, on: bool) -> bool {
-        (0..self.directors().len()).all(|director| {
-            ["is-active keepalived", "is-enabled keepalived"]
+        self.directors.iter().all(|director| {
+            ["is-active", "is-enabled"]
                 .iter()
-                .all(|words| self.systemctl(director, words).is_ok() == on)
+                .all(|verb| director.run(&format!("systemctl {verb} keepalived")).is_ok() == on)
         })
     }
 
-    pub(super) fn assert_files_unchanged(&self) {
-        for director in 0..self.directors().len() {
-            let conf = for_director(&self.setup.conf, director);
-            assert_eq!(self.read(director, KEEPALIVED_CONF), conf);
-            assert_eq!(self.read(0, &imported_path(director)), conf);
-        }
+    #[track_caller]
+    pub(super) fn wait_for_keepalived(&self, on: bool) {
+        eventually("keepalived's unit", || self.is_keepalived(on), |is_right| *is_right);
     }
-}
-
-impl Drop for KeepalivedHosts {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            for (index, node) in self.directors().iter().enumerate() {
-                eprintln!(
-                    "keepalived on {}:\n{}",
-                    node.name,
-                    self.read(index, "/run/keepalived.log")
-                );
-            }
-        }
-    }
-}
-
-/// Where ds1 has a director's keepalived.conf.
-fn imported_path(director: usize) -> String {
-    if director == 0 { KEEPALIVED_CONF.to_owned() } else { format!("/run/ds{}.conf", director + 1) }
 }
