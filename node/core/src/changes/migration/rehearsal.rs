@@ -48,6 +48,8 @@ pub struct Inspection {
     pub scripts: BTreeMap<String, ScriptEffects>,
     /// The daemon has a mount namespace of its own, as in the unit's sandbox.
     pub has_own_mounts: bool,
+    /// Something else has started the daemon, such as a container's runtime.
+    pub runs_without_systemd: bool,
     /// The [ports](super::ports_to_try) that answer. They are tried only right before a switch.
     pub open_ports: BTreeSet<SocketAddr>,
 }

@@ -108,7 +108,8 @@ pub fn runs_scripts(config: &Config, director: &str) -> bool {
         || servers.flat_map(run_at_failure).next().is_some()
 }
 
-/// Lists the notify scripts. A rehearsal can't try them, so it objects if they would run in a sandbox.
+/// Lists the notify scripts. A rehearsal can't try them, so it objects if they would run in the
+/// unit's sandbox. It only names any other sandbox, whose rules it can neither know nor lift.
 pub(super) fn add_notify_scripts(report: &mut Report, state: &State, inspections: &Inspections) {
     let mut hosts: BTreeMap<_, Vec<_>> = BTreeMap::new();
     let mut sandboxed = BTreeSet::new();
@@ -121,6 +122,15 @@ pub(super) fn add_notify_scripts(report: &mut Report, state: &State, inspections
     }
     let lines = hosts.iter().map(|(script, names)| format!("{script} on {}", names.join(" and ")));
     report.notify_scripts = lines.collect();
+    let (foreign, sandboxed): (BTreeSet<_>, BTreeSet<_>) =
+        sandboxed.into_iter().partition(|node| inspections[node].runs_without_systemd);
+    if !foreign.is_empty() {
+        report.differences.push(format!(
+            "on {}, notify scripts inherit the daemon's container or sandbox; make sure that it \
+             lets them mount and write what they need",
+            names(state, &foreign).join(" and ")
+        ));
+    }
     if !sandboxed.is_empty() {
         let reason = format!(
             "on {}, notify scripts would run in the sandbox of Leasehold's unit, where they can't \

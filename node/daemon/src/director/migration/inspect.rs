@@ -85,6 +85,7 @@ async fn inspect_scripts(lines: BTreeSet<String>) -> anyhow::Result<Inspection> 
                 .zip(texts.iter().map(|text| ScriptEffects::of(text)))
                 .collect(),
             has_own_mounts: unit::has_own_mounts(),
+            runs_without_systemd: std::env::var_os("INVOCATION_ID").is_none(),
             ..Inspection::default()
         }
     });

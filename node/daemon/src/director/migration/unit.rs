@@ -43,12 +43,11 @@ pub(super) fn read(properties: &str, programs: &BTreeSet<&str>) -> KeepalivedUni
     }
 }
 
-/// Whether systemd runs this process, with mounts that neither the system nor keepalived shares.
+/// Whether this process shares its mounts neither with the system nor with keepalived.
 pub(super) fn has_own_mounts() -> bool {
     let namespace = |pid: u32| fs::read_link(format!("/proc/{pid}/ns/mnt")).ok();
     let own = namespace(std::process::id());
-    std::env::var_os("INVOCATION_ID").is_some()
-        && keepalived::find(None).into_iter().chain([1]).all(|pid| namespace(pid) != own)
+    keepalived::find(None).into_iter().chain([1]).all(|pid| namespace(pid) != own)
 }
 
 /// `None` if the process has ended.

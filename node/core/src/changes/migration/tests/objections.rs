@@ -107,6 +107,9 @@ fn keepaliveds_own_notify_stop_needs_a_notify_master() {
     assert_eq!(report.notify_scripts, ["notify_master `/bin/promote` on ds1 and ds2"]);
     pair.host(MASTER).has_own_mounts = true;
     assert_eq!(pair.objections(), ["sandbox"]);
+    pair.host(MASTER).runs_without_systemd = true;
+    let (report, _) = pair.judge();
+    assert!(report.passes && report.differences.concat().contains("container or sandbox"));
 }
 
 #[test]
