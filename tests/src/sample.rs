@@ -12,13 +12,14 @@ use regex::Regex;
 use crate::root;
 
 /// What differs between two runs, and what replaces it in a comparison.
-const VARYING: [(&str, &str); 9] = [
+const VARYING: [(&str, &str); 10] = [
     (r"\d{4}-\d\d-\d\d", "DATE"),
     (r"\d\d:\d\d:\d\d", "TIME"),
     (r"(about )?\b\d+(\.\d+)? ?(ms|s)\b", "DURATION"),
     (r"\b(term|revision|epoch) \d+", "$1 NUMBER"),
     (r"\b[0-9a-f]{16}\b", "ID"),
     (r"\d+ +(director|witness) ", "ID $1 "),
+    (r"(:7400 +)\d+\.\d+\.\d+\S*", "${1}VERSION"),
     (r"Raft leader \S+", "Raft leader NAME"),
     // The width of a column depends on its cells.
     (r" +", " "),

@@ -72,7 +72,7 @@ fn an_empty_host_names_each_next_step() -> Result<()> {
     fs::create_dir_all(host.file("/run/systemd/system")).expect("a directory");
     write("/etc/systemd/system/leasehold.service", "");
     write("/etc/systemd/system/leasehold-witness@.service", "");
-    says("status", "make one with `leasehold setup`");
+    says("status", "make a cluster with `leasehold setup`");
     let of_witness = "/var/lib/leasehold-witness/shop";
     says(&format!("--data-dir {of_witness} status"), "`journalctl -u leasehold-witness@shop`");
     let listed = fs::read_to_string(site.path(0, "cluster.toml")).expect("the file");
