@@ -3,18 +3,13 @@
 use std::fmt::Debug;
 
 use leasehold_lab::cluster::SOON;
-use leasehold_lab::until;
+use leasehold_lab::until_right;
 
 /// Polls `read` until its value `is_right`, and returns that value. A timeout panics with the last value.
 #[track_caller]
 pub fn eventually<T: Debug>(what: &str, read: impl Fn() -> T, is_right: impl Fn(&T) -> bool) -> T {
-    let mut last = None;
-    let found = until(what, SOON, || {
-        last = Some(read());
-        last.take_if(|value| is_right(value))
-    });
-    match found {
+    match until_right(what, SOON, read, is_right) {
         Ok(value) => value,
-        Err(error) => panic!("{error}; last read {last:?}"),
+        Err(error) => panic!("{error}"),
     }
 }

@@ -84,7 +84,7 @@ pub use privileges::check_privileges;
 pub use process::{Process, Program};
 pub use scratch::Scratch;
 pub use sweep::{PinDir, Swept, sweep};
-pub use wait::{nanos, now_ns, until};
+pub use wait::{nanos, now_ns, until, until_right};
 
 /// The result of a fallible lab function.
 pub type Result<T> = std::result::Result<T, LabError>;

@@ -1,5 +1,6 @@
 //! The lab's clock, and polling for a condition with a timeout.
 
+use std::fmt::Debug;
 use std::time::{Duration, Instant};
 
 use nix::time::{ClockId, clock_gettime};
@@ -35,6 +36,21 @@ const SLOWER_INSIDE: u32 = 5;
 /// The timeout `limit`, scaled up inside the virtual machine.
 pub(crate) fn scaled_timeout(limit: Duration) -> Duration {
     if std::env::var_os(INSIDE).is_some() { limit * SLOWER_INSIDE } else { limit }
+}
+
+/// Polls `read` until its value `is_right`, and returns that value. The error has the last value.
+pub fn until_right<T: Debug>(
+    what: &str,
+    limit: Duration,
+    read: impl Fn() -> T,
+    is_right: impl Fn(&T) -> bool,
+) -> Result<T> {
+    let mut last = None;
+    let found = until(what, limit, || {
+        last = Some(read());
+        last.take_if(|value| is_right(value))
+    });
+    found.map_err(|error| LabError::Argument(format!("{error}; last read {last:?}")))
 }
 
 /// Polls until `condition` returns a value. Fails after `limit`, with `what` in the error.

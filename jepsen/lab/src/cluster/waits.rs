@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use super::{Cluster, Node, SOON};
-use crate::{LabError, Process, Result, until};
+use crate::{LabError, Process, Result, until, until_right};
 
 impl Cluster {
     /// Waits until the members agree on a leader, and that leader reports every member in state `up`
@@ -108,12 +108,8 @@ impl Cluster {
         read: impl Fn() -> T,
         is_right: impl Fn(&T) -> bool,
     ) -> Result<T> {
-        let mut last = None;
-        let found = until(what, SOON, || {
-            last = Some(read());
-            last.take_if(|value| is_right(value))
-        });
-        found.map_err(|error| self.with_log_tails(&format!("last read {last:?}"), error))
+        until_right(what, SOON, read, is_right)
+            .map_err(|error| self.with_log_tails("waiting", error))
     }
 
     /// Waits until the read-only `command` prints `text` on a member, and returns its output.
