@@ -37,7 +37,7 @@ pub enum DataplaneError {
 
     #[error(
         "{} disappeared after being bound (first: {first}); check whether another program on this \
-         machine removes addresses", count(*.missing)
+         host removes addresses", count(*.missing)
     )]
     NotBound { missing: usize, first: IpAddr },
 

@@ -63,7 +63,7 @@ pub(crate) fn reconcile_nodest_conn(
     let mut is_ours = lock();
     let result = set(Owned::ExpireNodestConn, is_needed, affects_others, record);
     *is_ours = record.has(Owned::ExpireNodestConn);
-    let effect = "the clients of a dead real server are not told or moved";
+    let effect = "the clients of a dead real server are not reset or moved";
     result.err().map(|error| warning(NODEST_CONN, &error, effect))
 }
 
@@ -81,7 +81,7 @@ pub(crate) fn reconcile_quiescent_template(
 fn warning(sysctl: IpvsSwitch, error: &io::Error, effect: &str) -> String {
     format!(
         "{sysctl} was not changed: {error}; while this sysctl is 0, {effect}; set it to 1 if that \
-         suits all services on this machine"
+         suits all services on this host"
     )
 }
 

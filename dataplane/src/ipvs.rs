@@ -95,8 +95,9 @@ impl Ipvs {
         warnings.extend(expiry::reconcile_nodest_conn(is_needed, !others.is_empty(), record));
         warnings.extend(obstacle.map(|(key, _)| {
             format!(
-                "expire_nodest_conn is not switched on while a real server of {key} is down, because \
-                 its connections would end; meanwhile the clients of a dead real server are not told"
+                "expire_nodest_conn is not switched on while a real server of {key} is down, \
+                 because its connections would end; meanwhile the clients of a dead real server \
+                 are not reset"
             )
         }));
         Ok(warnings)

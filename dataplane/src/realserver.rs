@@ -39,7 +39,7 @@ pub enum RealServerError {
     )]
     Route(String),
     #[error(
-        "{0} already uses the gateway {1}, and this machine can have only one gateway; run \
+        "{0} already uses the gateway {1}, and this host can have only one gateway; run \
          `leasehold realserver down --vip {0}` first"
     )]
     Gateway(IpAddr, IpAddr),

@@ -47,7 +47,7 @@ impl Sources {
             }
             SourceChoice::OnlyVip { elsewhere: None } => {
                 let why = format!(
-                    "cannot connect to {to}: this machine has no source address other than VIPs"
+                    "cannot connect to {to}: this host has no source address other than VIPs"
                 );
                 return Err(io::Error::new(io::ErrorKind::AddrNotAvailable, why));
             }

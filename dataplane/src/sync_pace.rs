@@ -23,7 +23,7 @@ pub fn reconcile(syncs: bool, record: &mut ServiceRecord) {
         Ok(())
     };
     if let Err(error) = outcome {
-        tracing::debug!(%error, "cannot set the pace of connection sync");
+        tracing::debug!(%error, "cannot set the rate limit of connection sync");
     }
 }
 

@@ -37,7 +37,7 @@ groups:
         annotations:
           summary: "{{ $labels.virtual_server }} has too few real servers."
 
-      # These two rules cover every condition that has no rule of its own.
+      # These two rules cover every problem that has no rule of its own.
       - alert: LeaseholdDown
         expr: |
           max by (cluster, code) (leasehold_condition{code!~"instance_unserved|no_quorum|too_few_real_servers"}) == 2

@@ -36,7 +36,7 @@ advise_firewalld_reload() {
 
 # Both files exist only with cgroup v1.
 warn_of_cgroup_v1() {
-    page=/usr/share/doc/leasehold/docs/installing.md
+    page=/usr/share/doc/leasehold/docs/reference/hosts.md
     if [ -e /sys/fs/cgroup/cpu/cpu.rt_runtime_us ]; then
         echo "leasehold: with cgroup v1, the units' CPUWeight= can deny real-time scheduling to this host's services; see $page" >&2
     fi

@@ -34,7 +34,14 @@ fn run(arguments: Arguments) -> anyhow::Result<ExitCode> {
 
 /// Parses the command line, and sets what signals do to that command.
 fn prepare() -> anyhow::Result<Arguments> {
-    let command = help::group_commands(examples::add_to_help(Arguments::command()));
+    let listing = help::Listing::asked_by(std::env::args_os().skip(1));
+    let mut command = help::list_commands(examples::add_to_help(Arguments::command()), listing);
+    if listing == help::Listing::All {
+        // This prints the help and exits, exactly as `--help` does.
+        command
+            .try_get_matches_from_mut(["leasehold", "--help"])
+            .unwrap_or_else(|help| help.exit());
+    }
     let matches = command.try_get_matches().unwrap_or_else(|error| guesses::add_tip(error).exit());
     let mut arguments = Arguments::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     // These commands make or run a director.
@@ -45,6 +52,7 @@ fn prepare() -> anyhow::Result<Arguments> {
             | Command::Run(_)
             | Command::Guard(_)
             | Command::Close(_)
+            | Command::RemoveFence
             | Command::SetupAgent
     );
     if !is_for_director
@@ -55,7 +63,11 @@ fn prepare() -> anyhow::Result<Arguments> {
     }
     if matches!(
         arguments.command,
-        Command::Run(_) | Command::Guard(_) | Command::Bfd(_) | Command::Close(_)
+        Command::Run(_)
+            | Command::Guard(_)
+            | Command::Bfd(_)
+            | Command::Close(_)
+            | Command::RemoveFence
     ) {
         signals::survive_requests()?;
     }

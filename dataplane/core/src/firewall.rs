@@ -95,7 +95,7 @@ impl fmt::Display for Dropping {
 pub const SET_CONNTRACK: &str = "on every director, exempt DR and TUN services from connection \
     tracking, unless their real servers are directors; then put `ip_vs` in \
     /etc/modules-load.d/ip_vs.conf and `net.ipv4.vs.conntrack=1` in /etc/sysctl.d/ip_vs.conf, and \
-    load both; see firewalls.md in the manual";
+    load both; see guides/firewalls.md in the manual";
 
 /// What a director's firewalld does to the NAT services.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -153,7 +153,7 @@ impl FirewalldEffect {
             Self::Bypassed => Some(
                 "firewalld's port rules do not apply to virtual servers that nftables balances, so \
                  they are open to every client, or closed if firewalld has StrictForwardPorts=yes; \
-                 see security.md in the manual"
+                 see guides/security.md in the manual"
                     .to_owned(),
             ),
             Self::NeedsConntrack => None,

@@ -1,6 +1,6 @@
-//! The faults under which a pair must keep serving (docs/quorum.md). Nothing is promised while the
-//! vote moves, so each fault first waits until the vote is at rest. With an arbiter, the pair is armed
-//! then, and its leader takes the part of the voter.
+//! The faults under which a pair must keep serving (docs/guides/failover.md). Nothing is promised
+//! while the vote moves, so each fault first waits until the vote is at rest. With an arbiter, the
+//! pair is armed then, and its leader takes the part of the voter.
 
 use std::time::{Duration, Instant};
 

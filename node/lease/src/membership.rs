@@ -134,7 +134,7 @@ async fn move_spare(raft: &RaftNode, step: VoterStep, view: &MembershipView) -> 
 
 async fn hand_over(raft: &RaftNode) {
     if let Err(error) = raft.change_leader(Reason::LosesVote).await {
-        tracing::warn!(%error, "cannot hand over the leadership; this node stays a voter");
+        tracing::warn!(%error, "cannot hand over the leadership; this member stays a voter");
     }
 }
 
@@ -175,7 +175,7 @@ pub(crate) async fn give_up_vote(raft: &RaftNode, incarnation: u64) {
         () = quorum_is_lost(raft) => {}
         () = tokio::time::sleep(give_up_vote_within(&raft.timing())) => {}
     }
-    tracing::warn!("could not give up the vote; the quorum may be lost until this node starts");
+    tracing::warn!("could not give up the vote; the quorum may be lost until this member starts");
 }
 
 /// Resolves once renewals have had no quorum for a ttl. A change of the voters causes a shorter gap.

@@ -92,7 +92,7 @@ impl Lease for LeaseService {
         let from = self.calling_peer(request.extensions(), request.get_ref().history)?;
         let request = request.into_inner();
         if from != NodeId(request.node) {
-            return Err(Status::permission_denied("a node may renew only its own leases"));
+            return Err(Status::permission_denied("a member may renew only its own leases"));
         }
         let queried_by = request.hears.iter().copied().map(NodeId).collect();
         self.raft.record_report(from, queried_by, request.stalls);
@@ -104,7 +104,7 @@ impl Lease for LeaseService {
         };
         match self.governor.report(from, report).await {
             true => Ok(Response::new(RenewResponse {})),
-            false => Err(Status::unavailable("this node is not the leader")),
+            false => Err(Status::unavailable("this member is not the leader")),
         }
     }
 
@@ -116,7 +116,7 @@ impl Lease for LeaseService {
         tokio::time::timeout(self.raft.timing().ttl, self.raft.histories().catch_up_with(history))
             .await
             .map_err(|_| {
-                Status::failed_precondition("this node has applied less than the caller")
+                Status::failed_precondition("this member has applied less than the caller")
             })?;
         let from = self.calling_peer(request.extensions(), history)?;
         let command: Command = parse(&request.get_ref().command)?;
@@ -141,7 +141,7 @@ impl Lease for LeaseService {
                 Reply::Stale => (Outcome::Stale, 0),
                 Reply::Failed(why) => return Err(Status::unavailable(why)),
                 Reply::AskAgain | Reply::Received => {
-                    return Err(Status::unavailable("this node is not the leader"));
+                    return Err(Status::unavailable("this member is not the leader"));
                 }
             }
         } else {

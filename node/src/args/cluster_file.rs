@@ -9,7 +9,7 @@ pub(crate) struct Reload {
     /// The reason for the change, which `history` shows; at most 1024 bytes.
     #[arg(short, long, value_name = "TEXT")]
     pub(crate) message: Option<String>,
-    /// Try the file and show what would happen, but change nothing.
+    /// Validate the file and show what would happen, but change nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Roll the change back unless `leasehold confirm` follows within this time, from 1s to 24h.

@@ -23,9 +23,9 @@ pub(crate) struct Apply {
     /// Accept a file without instances, which removes every VIP.
     #[arg(long)]
     pub(crate) allow_empty: bool,
-    /// Let the directors try the file first, and refuse it if a served VIP or pool that it still
-    /// lists would go down. A VIP or pool that the file lacks is still removed. On a terminal, the
-    /// default is to ask.
+    /// Let the directors validate the file first, and refuse it if a served VIP or pool that it
+    /// still lists would go down. A VIP or pool that the file lacks is still removed. On a
+    /// terminal, the default is to ask.
     #[arg(long)]
     pub(crate) keep_serving: bool,
     /// Roll the change back unless `leasehold confirm` follows within this time, from 1s to 24h.
@@ -46,8 +46,8 @@ pub(crate) struct Apply {
 // replace the description of those commands.
 #[derive(Clone, Copy, Debug, Default, Args)]
 pub(crate) struct Safeguards {
-    /// Let the directors try the change first, and refuse it if a served VIP or pool that stays
-    /// configured would go down. On a terminal, the default is to ask.
+    /// Let the directors validate the change first, and refuse it if a served VIP or pool that
+    /// stays configured would go down. On a terminal, the default is to ask.
     #[arg(long)]
     pub(crate) keep_serving: bool,
     /// Roll the change back unless `leasehold confirm` follows within this time, from 1s to 24h.
@@ -64,7 +64,7 @@ pub(crate) struct Export {
     /// kept beside it.
     #[arg(long, conflicts_with_all = ["cluster", "keepalived", "revision"])]
     pub(crate) to_cluster_file: bool,
-    /// Read this node's copy, which may be out of date. Works without a quorum or a daemon.
+    /// Read this member's copy, which may be out of date. Works without a quorum or a daemon.
     #[arg(long)]
     pub(crate) local: bool,
     /// Print this revision instead of the current revision.
@@ -74,8 +74,8 @@ pub(crate) struct Export {
     /// --if-revision`.
     #[arg(long)]
     pub(crate) json: bool,
-    /// Print a keepalived.conf for the director NODE, and warn of settings that keepalived lacks.
-    #[arg(long, value_name = "NODE", conflicts_with = "json")]
+    /// Print a keepalived.conf for the director MEMBER, and warn of settings that keepalived lacks.
+    #[arg(long, value_name = "MEMBER", conflicts_with = "json")]
     pub(crate) keepalived: Option<String>,
     /// Convert this TOML file instead of the cluster's configuration. Needs no daemon.
     #[arg(long, value_name = "FILE", requires = "keepalived", conflicts_with_all = ["local", "revision"])]
@@ -84,17 +84,17 @@ pub(crate) struct Export {
 
 #[derive(Debug, Args)]
 pub(crate) struct Import {
-    /// NODE=FILE for each node that ran keepalived.
-    #[arg(required = true, value_name = "NODE=FILE", value_parser = node_and_file)]
+    /// MEMBER=FILE for each host that ran keepalived.
+    #[arg(required = true, value_name = "MEMBER=FILE", value_parser = node_and_file)]
     pub(crate) files: Vec<(String, PathBuf)>,
 }
 
 #[derive(Debug, Args)]
 #[command(subcommand_negates_reqs = true)]
-#[command(override_usage = "leasehold migrate NODE=FILE...\n       leasehold migrate COMMAND")]
+#[command(override_usage = "leasehold migrate MEMBER=FILE...\n       leasehold migrate COMMAND")]
 pub(crate) struct Migrate {
     /// A copy of keepalived.conf from each director that runs keepalived.
-    #[arg(required = true, value_name = "NODE=FILE", value_parser = node_and_file)]
+    #[arg(required = true, value_name = "MEMBER=FILE", value_parser = node_and_file)]
     pub(crate) files: Vec<(String, PathBuf)>,
     #[command(subcommand)]
     pub(crate) command: Option<MigrateCommand>,
@@ -102,7 +102,8 @@ pub(crate) struct Migrate {
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum MigrateCommand {
-    /// Show who would hold each VIP. Exits with 1 unless the rehearsal passes or the switch has succeeded.
+    /// Show who would hold each VIP. Exits with 1 unless the rehearsal passes or the cutover has
+    /// succeeded.
     Status(Output),
     /// Let the directors run the checks' scripts that `migrate status` lists.
     AllowScripts,
@@ -116,17 +117,18 @@ pub(crate) enum MigrateCommand {
         /// Do not call systemctl, but say when to stop keepalived on which director.
         #[arg(long)]
         by_hand: bool,
-        /// Switch although checks fail, provided that every VIP stays where it is.
+        /// Cut over although checks fail, provided that every VIP stays where it is.
         #[arg(long)]
         ignore_failing_checks: bool,
-        /// Switch despite the rehearsal's objections of this kind.
+        /// Cut over despite the rehearsal's blockers of this kind.
         #[arg(long, value_name = "KIND", value_delimiter = ',')]
         #[arg(value_parser = ObjectionKind::ALL.map(ObjectionKind::name))]
         accept: Vec<String>,
     },
-    /// Give up a switch that is waiting, or else end the rehearsal and remove its configuration.
+    /// Give up a cutover that is waiting, or else end the rehearsal and remove its configuration.
     Cancel,
-    /// After the switch, unmask keepalived, and stop warning that it runs or that the switch failed.
+    /// After the cutover, unmask keepalived, and stop warning that it runs or that the cutover
+    /// failed.
     Forget,
 }
 
@@ -136,7 +138,7 @@ fn node_and_file(argument: &str) -> Result<(String, PathBuf), String> {
             Ok((node.to_owned(), PathBuf::from(file)))
         }
         Some(_) | None => {
-            Err("expected NODE=FILE, such as ds1=/etc/keepalived/keepalived.conf".to_owned())
+            Err("expected MEMBER=FILE, such as ds1=/etc/keepalived/keepalived.conf".to_owned())
         }
     }
 }

@@ -27,7 +27,7 @@ fn tip(guess: &str) -> Option<String> {
         "start" | "stop" | "restart" | "enable" | "disable" => {
             &format!("systemctl {guess} leasehold")
         }
-        "failover" | "switchover" => "leasehold move INSTANCE --to NODE",
+        "failover" | "switchover" => "leasehold move INSTANCE --to MEMBER",
         "list" | "ls" | "show" | "info" => "leasehold status",
         "test" | "configtest" | "validate" => "leasehold check",
         "undo" | "revert" => "leasehold rollback",

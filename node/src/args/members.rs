@@ -7,7 +7,7 @@ use super::Output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Token {
-    /// Print a single-use token that lets a machine join the cluster.
+    /// Print a single-use token that lets a host join the cluster.
     Create {
         /// A director can hold VIPs; a witness only votes.
         #[arg(long, default_value = "director", value_parser = ["director", "witness"])]
@@ -31,7 +31,7 @@ pub(crate) enum Token {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Certificate {
-    /// Print a client certificate, for `--connect` from another machine.
+    /// Print a client certificate, for `--connect` from another host.
     ///
     /// Run this on a director. The output contains a private key, so keep it secret.
     Create(NewCertificate),

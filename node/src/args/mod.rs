@@ -47,11 +47,12 @@ pub(super) struct Arguments {
     #[command(subcommand)]
     pub(super) command: Command,
 
-    /// This node's data directory. On a host with only one witness, the default is that witness's.
+    /// This member's data directory. On a host with only one witness, the default is that
+    /// witness's.
     #[arg(long, global = true, help_heading = GLOBAL, default_value = DATA_DIR, value_name = "DIR")]
     pub(super) data_dir: PathBuf,
 
-    /// Connect to the node at this address instead of the local daemon.
+    /// Connect to the member at this address instead of the local daemon.
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "HOST:PORT", requires = "certificate")]
     pub(super) connect: Option<String>,
 
@@ -89,7 +90,7 @@ pub(super) enum Command {
     /// Do the work of `setup`, `upgrade` or `uninstall` on this host. They start this command.
     #[command(hide = true)]
     SetupAgent,
-    /// Create a new cluster with this machine as its first node.
+    /// Create a new cluster with this host as its first member.
     Init(Init),
     /// Join a cluster with a token.
     Join(Join),
@@ -159,10 +160,10 @@ pub(super) enum Command {
     /// Change the configuration in an editor.
     ///
     /// This brings this host's cluster file up to date, opens it in $SUDO_EDITOR, $VISUAL or
-    /// $EDITOR, shows the difference and the directors' try, and reloads. It also works on a
-    /// director without a file.
+    /// $EDITOR, shows the difference, lets the directors validate it, and reloads. It also works on
+    /// a director without a file.
     Edit(EditFile),
-    /// Apply this host's edited cluster file, after the directors have tried it.
+    /// Apply this host's edited cluster file, after the directors have validated it.
     ///
     /// The file is refused if a VIP that it lists would go down, or if the cluster was changed in another
     /// way since the file last matched it. `systemctl reload` and SIGHUP do the same.
@@ -174,9 +175,9 @@ pub(super) enum Command {
         #[command(flatten)]
         output: Output,
     },
-    /// Merge each node's keepalived.conf into one configuration, and print it.
+    /// Merge each member's keepalived.conf into one configuration, and print it.
     Import(Import),
-    /// Move in from a running keepalived: rehearse its files, and then switch.
+    /// Move in from a running keepalived: rehearse its files, and then cut over.
     ///
     /// With files, this imports them, starts the rehearsal and writes this host's cluster file. The
     /// directors then only run the checks, and keepalived serves until `leasehold migrate switch`.
@@ -189,17 +190,17 @@ pub(super) enum Command {
     Diff(Diff),
     /// Restore an earlier configuration, as a new revision.
     Rollback(Rollback),
-    /// Show the verdict, members, instances and virtual servers.
+    /// Show the health, members, instances and virtual servers.
     Status(Status),
-    /// Show the verdict and its conditions, for a monitoring system.
+    /// Show the cluster's health and its problems, for a monitoring system.
     ///
     /// Exits with 0 if the cluster is ok, 1 if it is degraded, 2 if it is down, and 3 if the daemon
-    /// gives no verdict.
+    /// does not report the health.
     Health(Output),
     /// Print the names of the instances or members. The shell completion runs this command.
     #[command(hide = true)]
     Names { list: String },
-    /// Show this node's IPVS table, like `ipvsadm -Ln`.
+    /// Show this member's IPVS table, like `ipvsadm -Ln`.
     Ipvs(Ipvs),
     /// Show which director holds an instance, and why.
     Explain(Explain),
@@ -214,7 +215,7 @@ pub(super) enum Command {
         /// The instance, its sync group, or one of its VIPs.
         instance: String,
         /// The director to move it to.
-        #[arg(long, value_name = "NODE", required_unless_present = "unpin")]
+        #[arg(long, value_name = "MEMBER", required_unless_present = "unpin")]
         to: Option<String>,
         /// The same as `leasehold unpin`.
         #[arg(long, conflicts_with = "to")]
@@ -260,7 +261,7 @@ pub(super) enum Command {
     ///
     /// Events are still recorded, and scripts still run.
     Silence(Silence),
-    /// Try the channels that alerts are sent to.
+    /// Test the channels that alerts are sent to.
     Alert {
         #[command(subcommand)]
         command: crate::commands::alert::Alert,
@@ -309,7 +310,7 @@ pub(super) enum Command {
     Doctor(Doctor),
     /// Print what a bug report needs, from all members and without secrets.
     ///
-    /// The output is JSON: status, events, logs, configurations and facts about each machine. The
+    /// The output is JSON: status, events, logs, configurations and facts about each host. The
     /// command needs no quorum and no local daemon, and names what it could not get.
     Bundle {
         /// This host's cluster file, if it is not at the default path.
@@ -324,6 +325,11 @@ pub(super) enum Command {
     ///
     /// The systemd unit runs this after the daemon exits.
     Close(Close),
+    /// Remove the fence from this host, so that other programs can serve the VIPs.
+    ///
+    /// Stop the daemon first. This removes the fence of every member that ran on this host, and
+    /// unmasks keepalived after a migration. It needs no data directory.
+    RemoveFence,
     /// Leave the cluster: hand over the VIPs, stop the daemon, delete its data.
     Leave,
     /// End a fork of the history, on a member of the side that lost.
@@ -336,14 +342,14 @@ pub(super) enum Command {
     /// Nothing is wiped. The other side yields when it hears of this, and until then both answer. The
     /// decision holds only against that side.
     Overrule(crate::commands::overrule::Overrule),
-    /// Configure this machine as a real server, or undo that.
+    /// Configure this host as a real server, or undo that.
     Realserver {
         #[command(subcommand)]
         command: RealServer,
     },
-    /// Create a new cluster from this node's data, after a majority is permanently lost.
+    /// Create a new cluster from this member's data, after a majority is permanently lost.
     ///
-    /// Stop the daemon first. You must type the names of the lost nodes. If no node is lost and
+    /// Stop the daemon first. You must type the names of the lost members. If no member is lost and
     /// only the addresses have changed, use `--address`, which keeps the cluster.
     Recover(Recover),
     /// Demonstrate failovers, with three directors in network namespaces.

@@ -14,16 +14,16 @@ use leasehold_raft::lease::Profile;
 
 #[derive(Debug, Args)]
 pub(crate) struct NewMember {
-    /// This node's name. The default is the host's name.
+    /// This member's name. The default is the host's name.
     #[arg(long)]
     pub(crate) name: Option<String>,
-    /// The address that this node listens on, and that other members connect to. Repeat the flag for
-    /// an address on another network, which is used if the first fails. The default is the host's
+    /// The address that this member listens on, and that other members connect to. Repeat the flag
+    /// for an address on another network, which is used if the first fails. The default is the host's
     /// address, if that is clear, and port 7400.
     #[arg(long, value_name = "HOST[:PORT]", value_parser = member_address)]
     pub(crate) listen: Vec<String>,
-    /// The address at which other members reach the first --listen address, if this node is behind
-    /// NAT.
+    /// The address at which other members reach the first --listen address, if this member is
+    /// behind NAT.
     #[arg(long, value_name = "HOST[:PORT]", value_parser = member_address)]
     pub(crate) advertise: Option<String>,
 }
@@ -137,11 +137,11 @@ pub(crate) struct Join {
 
 #[derive(Debug, Args)]
 pub(crate) struct Run {
-    /// The file that lists the members. With an empty data directory, the daemon founds or joins
+    /// The file that lists the members. With an empty data directory, the daemon creates or joins
     /// their cluster. With the default data directory, the default is /etc/leasehold/cluster.toml.
     #[arg(long, value_name = "FILE")]
     pub(crate) cluster_file: Option<PathBuf>,
-    /// Which member of the cluster file to be, if this machine has the addresses of several.
+    /// Which member of the cluster file to be, if this host has the addresses of several.
     #[arg(long)]
     pub(crate) name: Option<String>,
     /// Refuse to start if the cluster was created with another profile. This option is ignored once
@@ -236,15 +236,14 @@ pub(crate) struct Guard {
 
 #[derive(Debug, Args)]
 pub(crate) struct Close {
-    /// Remove the fence of every node that ran on this machine, so that other programs can serve
-    /// the VIPs. Needs no data directory.
+    /// The older spelling of `leasehold remove-fence`.
     #[arg(long)]
     pub(crate) all: bool,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Doctor {
-    /// Remove the fence that a former node left at this path, and run no checks.
+    /// Remove the fence that a former member left at this path, and run no checks.
     #[arg(long, value_name = "PATH", conflicts_with = "json")]
     pub(crate) remove_fence: Option<PathBuf>,
     /// Print JSON.
@@ -264,7 +263,7 @@ pub(crate) enum Ca {
         /// The file that `ca new` wrote. On a witness: only the certificate in that file.
         file: PathBuf,
     },
-    /// Replace this node's certificate with one from the new CA, and sign with the new CA.
+    /// Replace this member's certificate with one from the new CA, and sign with the new CA.
     Adopt {
         /// The file that `ca new` wrote.
         file: PathBuf,

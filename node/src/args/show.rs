@@ -13,7 +13,7 @@ pub(crate) struct Status {
     /// Refresh every second until interrupted.
     #[arg(long)]
     pub(crate) watch: bool,
-    /// Show every condition, instance and virtual server, however many there are.
+    /// Show every problem, instance and virtual server, however many there are.
     #[arg(long)]
     pub(crate) all: bool,
 }

@@ -1,6 +1,7 @@
-//! `close`: stops this node, or any former node on this machine, from serving VIPs.
+//! `close` stops this member from serving VIPs, and `remove-fence` frees them for other programs.
 //!
-//! The service manager runs it after the daemon exits, and dpkg when the package is removed.
+//! The service manager runs the first after the daemon exits. The packages run the second when they
+//! are removed, by the spelling that every version knows: `close --all`.
 
 use std::path::Path;
 
@@ -17,12 +18,11 @@ use crate::args::Close;
 use crate::support::units;
 
 pub(crate) fn close(data_dir: &Path, args: &Close) -> anyhow::Result<()> {
+    if args.all {
+        return remove_fence(data_dir);
+    }
     need_root("close needs root: it unbinds addresses and closes the fence")?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    if args.all {
-        runtime.block_on(free_all(data_dir))?;
-        return out::data("no fence is left on this machine");
-    }
     // After a failed first start, an error here would follow the real cause in the journal.
     if units::file_of_empty_host(data_dir).is_some() {
         return out::data("this host is not a member yet, so there is nothing to close");
@@ -31,6 +31,13 @@ pub(crate) fn close(data_dir: &Path, args: &Close) -> anyhow::Result<()> {
     let directory = Directory::open(data_dir)?;
     runtime.block_on(finish(&directory))?;
     out::data(&format!("{} serves no VIPs", directory.settings().name))
+}
+
+pub(crate) fn remove_fence(data_dir: &Path) -> anyhow::Result<()> {
+    need_root("remove-fence needs root: it unbinds addresses and removes the fence")?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    runtime.block_on(free_all(data_dir))?;
+    out::data("no fence is left on this host")
 }
 
 /// Does the cleanup that the guard would have done.
@@ -56,13 +63,13 @@ pub(crate) async fn finish(directory: &Directory) -> anyhow::Result<()> {
 async fn free_all(data_dir: &Path) -> anyhow::Result<()> {
     if let Some(pid) = guard::presence::any_here() {
         bail!(
-            "a daemon is running on this machine (its guard is process {pid}); stop the daemon \
+            "a daemon is running on this host (its guard is process {pid}); stop the daemon \
              first"
         );
     }
     let fences = Fence::all_below(Path::new(PINS))?;
     if fences.iter().any(|pins| guard::presence::is_in_use(pins)) {
-        bail!("a daemon is running on this machine, outside this container; stop the daemon first");
+        bail!("a daemon is running on this host, outside this container; stop the daemon first");
     }
     let mut outcome = Ok(());
     for pins in fences {

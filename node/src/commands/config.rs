@@ -131,7 +131,7 @@ pub(crate) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
     let attempt = |config: &Config| {
         if change.ask.is_some() && !change.is_tried() {
             out::note(
-                "this dry run tries no check; add --keep-serving for that, or use `leasehold \
+                "this dry run runs no check; add --keep-serving for that, or use `leasehold \
                  migrate` while keepalived runs",
             );
         }

@@ -43,7 +43,7 @@ fn describe(target: &Target, output: Output) -> anyhow::Result<(String, u8)> {
 
 pub(crate) fn of_status(status: &Status) -> anyhow::Result<&ClusterHealth> {
     let health = status.health.as_ref();
-    health.context("the daemon runs an older version, which gives no verdict; restart it")
+    health.context("the daemon runs an older version, which does not report the health; restart it")
 }
 
 fn unknown(error: &anyhow::Error) -> String {

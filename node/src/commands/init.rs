@@ -46,13 +46,13 @@ pub(crate) fn init(data_dir: &Path, args: &Init) -> anyhow::Result<()> {
     let founded = found(data_dir, &name, addresses, timing)?;
     if missing.is_err() {
         out::note(&format!(
-            "warning: this machine does not have the address in --listen; add it, or correct it \
+            "warning: this host does not have the address in --listen; add it, or correct it \
              with `leasehold member address {name} HOST:PORT`"
         ));
     }
     let Founded { node, cluster, .. } = founded;
     let next = how_to_start(data_dir);
-    let message = format!("{name} is node {node} of the new cluster {cluster}; next: {next}");
+    let message = format!("{name} is member {node} of the new cluster {cluster}; next: {next}");
     out::done(&message, true, args.output.json)
 }
 
@@ -106,7 +106,7 @@ fn host_address(peer: Option<&str>) -> anyhow::Result<IpAddr> {
 /// Prints the result of an `init` or `join` that had already been run.
 pub(crate) fn print_existing(settings: &Settings, output: Output) -> anyhow::Result<()> {
     let Settings { name, node, cluster, .. } = settings;
-    let message = format!("nothing changed: {name} is already node {node} of cluster {cluster}");
+    let message = format!("nothing changed: {name} is already member {node} of cluster {cluster}");
     out::done(&message, false, output.json)
 }
 
@@ -129,12 +129,12 @@ pub(crate) fn join(target: &Target, args: &Join) -> anyhow::Result<()> {
     let Settings { name, node, role, cluster, peers, .. } = directory.settings();
     if peers.len() == 2 && *role == Role::Director {
         out::note(
-            "note: a pair needs a witness or an arbiter to survive its holder's death; see pair.md in \
-             the manual",
+            "note: a pair needs a witness or an arbiter to survive its holder's death; see \
+             guides/pair.md in the manual",
         );
     }
     let next = how_to_start(data_dir);
-    let message = format!("{name} is node {node}, a {role}, of cluster {cluster}; next: {next}");
+    let message = format!("{name} is member {node}, a {role}, of cluster {cluster}; next: {next}");
     out::done(&message, true, args.output.json)
 }
 

@@ -38,8 +38,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(crate) fn leave(target: &Target) -> anyhow::Result<()> {
     if target.is_remote() {
         bail!(
-            "leave does not work with --connect; run it on the machine that leaves, or use \
-             `leasehold member remove NODE`"
+            "leave does not work with --connect; run it on the host that leaves, or use \
+             `leasehold member remove MEMBER`"
         );
     }
     need_root("leave needs root: it stops the daemon and unbinds the VIPs")?;
@@ -60,7 +60,7 @@ pub(crate) fn leave(target: &Target) -> anyhow::Result<()> {
         Membership::OneOfMany => drain_and_remove(target, &name)?,
         Membership::Last if is_mount_point(data_dir)? => bail!(
             "{name} is the last member, and its data directory {} is a mount point, which can't \
-             be renamed; stop the daemon, back up the directory, and run `leasehold close --all`",
+             be renamed; stop the daemon, back up the directory, and run `leasehold remove-fence`",
             data_dir.display()
         ),
         Membership::Last | Membership::Removed => {}
@@ -144,7 +144,7 @@ fn fetch_membership(target: &Target, name: &str) -> anyhow::Result<Membership> {
     let text = show::fetch_membership_text(target).with_context(|| {
         format!(
             "{name} can't leave without its daemon (instead, run `leasehold member remove {name}` \
-             on another member, and `leasehold close --all` here)"
+             on another member, and `leasehold remove-fence` here)"
         )
     })?;
     let status = decode(&text)?;
@@ -154,7 +154,7 @@ fn fetch_membership(target: &Target, name: &str) -> anyhow::Result<Membership> {
     if !status.member_names().contains(&name) {
         bail!(
             "{name} has not received the member list yet; run `leasehold member remove {name}` on \
-             another member, then stop the daemon here and run `leasehold close --all`"
+             another member, then stop the daemon here and run `leasehold remove-fence`"
         );
     }
     Ok(if status.nodes.len() > 1 { Membership::OneOfMany } else { Membership::Last })

@@ -34,9 +34,9 @@ const CONFIGURATION_DESCRIPTION: [&str; 3] = [
     "/etc/leasehold/cluster.toml describes the whole cluster in TOML. Change it on any director \
      with leasehold-edit(8), or with your own tools and leasehold-reload(8). Both change every \
      member. A restart applies nothing.",
-    "[cluster.directors] and [cluster.witnesses] give each member's name and address. [cluster] may \
-     set timing, quorum, profile and secret_file; see cluster-file.md in the manual. A pair may have \
-     [cluster.arbiter]; see arbiter.md.",
+    "[cluster.directors] and [cluster.witnesses] give each member's name and address. [cluster] \
+     may set timing, quorum, profile and secret_file; see reference/cluster-file.md in the manual. \
+     A pair may have [cluster.arbiter]; see reference/arbiter.md.",
     "All other tables are listed under SETTINGS. A table that occurs in several places is described \
      at the first.",
 ];
@@ -52,7 +52,7 @@ const EXIT_STATUS: [(&str, &str); 3] = [
 const FILES: [(&str, &str); 6] = [
     ("/etc/leasehold/cluster.toml", "The members and the configuration: see leasehold.toml(8)."),
     ("/etc/leasehold/secret", "The secret by which the members recognise each other."),
-    ("/var/lib/leasehold", "This node's keys, Raft log and control socket."),
+    ("/var/lib/leasehold", "This member's keys, Raft log and control socket."),
     ("/etc/default/leasehold", "Options that the systemd unit passes to the daemon."),
     ("/sys/fs/bpf/leasehold", "The pinned fence."),
     ("/usr/share/doc/leasehold", "The manual, and the JSON Schema of the configuration."),

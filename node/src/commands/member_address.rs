@@ -111,7 +111,7 @@ pub(crate) fn renumber(data_dir: &Path, addresses: &[(String, String)]) -> anyho
         check_address(address)?;
         let Some((id, member)) = state.node_named(name) else {
             let known: Vec<_> = state.members.values().map(|peer| peer.name.as_str()).collect();
-            bail!("no node is called {name}; the members are {}", known.join(", "));
+            bail!("no member is called {name}; the members are {}", known.join(", "));
         };
         if id == own {
             listen.clone_from(address);
@@ -124,7 +124,7 @@ pub(crate) fn renumber(data_dir: &Path, addresses: &[(String, String)]) -> anyho
     {
         let name = &directory.settings().name;
         bail!(
-            "this machine does not have the address {missing}; add {name}=HOST:PORT with its new \
+            "this host does not have the address {missing}; add {name}=HOST:PORT with its new \
              address"
         );
     }

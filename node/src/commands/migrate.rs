@@ -160,7 +160,7 @@ fn status(target: &Target, output: Output) -> anyhow::Result<()> {
     let report = call(target, request(Action::Judge))?;
     ensure!(report.phase != Phase::None || output.json, NO_REHEARSAL);
     out::data(&if output.json { serde_json::to_string(&report)? } else { render(&report) })?;
-    ensure!(report.passes || report.phase == Phase::Done, "the cluster is not ready to switch");
+    ensure!(report.passes || report.phase == Phase::Done, "the cluster is not ready to cut over");
     ensure!(
         report.passes || report.failure.is_none(),
         "{SWITCH_FAILED}; once the service is repaired, run `leasehold migrate forget`"
@@ -197,7 +197,7 @@ fn follow(target: &Target, mut report: Report, by_hand: bool) -> anyhow::Result<
         shown = line;
         std::thread::sleep(POLL_INTERVAL);
         report = call(target, request(Action::Progress)).context(
-            "the switch goes on, so check `leasehold migrate status` on another director",
+            "the cutover goes on, so check `leasehold migrate status` on another director",
         )?;
     }
     Ok(report)
@@ -206,7 +206,7 @@ fn follow(target: &Target, mut report: Report, by_hand: bool) -> anyhow::Result<
 fn finish(target: &Target, report: &Report) -> anyhow::Result<()> {
     if report.phase != Phase::Done {
         let why = report.failure.as_deref().unwrap_or("the rehearsal was cancelled");
-        bail!("the switch was given up: {why}; check that keepalived runs on all of its hosts");
+        bail!("the cutover was given up: {why}; check that keepalived runs on all of its hosts");
     }
     if let Some(why) = &report.failure {
         report.warnings.iter().for_each(|warning| out::note(warning));
@@ -228,15 +228,15 @@ fn cancel(target: &Target) -> anyhow::Result<()> {
         write_cluster_file(target)?;
         "the rehearsal has ended"
     } else {
-        "the switch was given up, and the rehearsal goes on"
+        "the cutover was given up, and the rehearsal goes on"
     };
     out::data(&format!("{ended}; check that keepalived runs on all of its hosts"))
 }
 
 fn render(report: &Report) -> String {
     let heading = match report.phase == Phase::Done || report.phase == Phase::Takeover {
-        true => "Found right after the switch:",
-        false => "The last switch was given up:",
+        true => "Found right after the cutover:",
+        false => "The last cutover was given up:",
     };
     let failure = section(heading, report.failure.iter().chain(&report.warnings));
     if report.phase != Phase::Rehearsal {
@@ -266,14 +266,14 @@ fn render(report: &Report) -> String {
     };
     let parts = [
         section("Rehearsal:", report.groups.iter().map(group)),
-        section("Failovers after the switch:", &report.failovers),
+        section("Failovers after the cutover:", &report.failovers),
         section("When keepalived stops:", &report.stop_effects),
-        section("Notify scripts, which first run at the switch:", &report.notify_scripts),
+        section("Notify scripts, which first run at the cutover:", &report.notify_scripts),
         section("Differences from keepalived:", &report.differences),
         failure,
         section("Failing checks:", &report.failing_checks),
         section("Problems:", &report.problems),
-        section("Objections:", report.objections.iter().map(ToString::to_string)),
+        section("Blockers:", report.objections.iter().map(ToString::to_string)),
         section("Checks without a result:", &report.pending_checks),
         section("Scripts that have not run:", &report.scripts),
     ];

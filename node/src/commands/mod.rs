@@ -79,6 +79,7 @@ pub(crate) fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Bundle { cluster_file } => bundle::bundle(&target, cluster_file),
         Command::Bfd(args) => bfd::bfd(&args),
         Command::Close(args) => close::close(&arguments.data_dir, &args),
+        Command::RemoveFence => close::remove_fence(&arguments.data_dir),
         Command::Leave => leave::leave(&target),
         Command::Rejoin => rejoin::rejoin(&target),
         Command::Overrule(args) => overrule::overrule(&target, args),

@@ -125,7 +125,7 @@ fn change_each(
     options: &RealServerOptions,
     change: impl Fn(&mut RealServers, IpAddr) -> anyhow::Result<Vec<String>>,
 ) -> anyhow::Result<()> {
-    need_root("realserver needs root: it changes addresses and settings of this machine")?;
+    need_root("realserver needs root: it changes addresses and settings of this host")?;
     let mut servers = RealServers::open(directory(options))?;
     let mut changes = Vec::new();
     for vip in &options.vip {

@@ -37,7 +37,7 @@ pub(crate) struct History {
     #[arg(long, value_name = "N", conflicts_with = "follow",
           value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
-    /// Read this node's copy, which may be out of date. Works without a quorum.
+    /// Read this member's copy, which may be out of date. Works without a quorum.
     #[arg(long, conflicts_with = "follow")]
     local: bool,
     /// List the revisions oldest first, and keep printing new revisions as they arrive.
@@ -57,7 +57,7 @@ pub(crate) struct Diff {
     /// The file to compare. The default is this host's cluster file.
     #[arg(long, conflicts_with = "a")]
     file: Option<std::path::PathBuf>,
-    /// Read this node's copy, which may be out of date. Works without a quorum.
+    /// Read this member's copy, which may be out of date. Works without a quorum.
     #[arg(long)]
     local: bool,
 }
@@ -138,7 +138,7 @@ fn follow(target: &Target, args: &History) -> anyhow::Result<()> {
     })?;
     printed?;
     bail!(
-        "the node closed the connection; to continue, run this command on another member with \
+        "the member closed the connection; to continue, run this command on another member with \
          --from N, where N is the last revision printed"
     )
 }

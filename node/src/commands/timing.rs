@@ -82,7 +82,7 @@ fn table(survey: &TimingMeasurement) -> String {
             round_trips.collect::<Vec<_>>().join(", "),
         ]
     };
-    let heading = ["NODE", "SYNC", "LATE", "ROUND TRIPS"].map(str::to_owned);
+    let heading = ["MEMBER", "SYNC", "LATE", "ROUND TRIPS"].map(str::to_owned);
     let rows: Vec<_> = [heading].into_iter().chain(survey.members.iter().map(row)).collect();
     let claim = survey
         .worst_claim()

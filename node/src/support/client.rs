@@ -186,7 +186,7 @@ fn with_advice(status: &tonic::Status, verify_with: Option<&str>) -> String {
 }
 
 fn unreachable(address: &str, error: &tonic::transport::Error) -> anyhow::Error {
-    anyhow!("{address} does not answer as a node of this certificate's cluster: {}", cause(error))
+    anyhow!("{address} does not answer as a member of this certificate's cluster: {}", cause(error))
 }
 
 /// The code of the daemon's error, unless the call failed in another way.
@@ -223,7 +223,7 @@ mod tests {
     #[test]
     fn a_change_that_may_have_been_applied_is_never_reported_as_not_applied() {
         let advice = |status| with_advice(&status, Some("history"));
-        let stopping = "this node is stopping";
+        let stopping = "this member is stopping";
         assert_eq!(advice(tonic::Status::unavailable(stopping)), stopping);
         let verify = "check with `leasehold history` before you try again";
         let unknown = "the outcome is unknown: the leader changed";

@@ -99,7 +99,7 @@ fn leader(cluster: &Cluster) -> String {
 }
 
 pub(crate) fn nodes(sheet: &mut Sheet, nodes: &[Member]) {
-    let mut rows = vec![heading(["NODE", "ID", "ROLE", "VOTER", "STATE", "ADDRESS", "VERSION"])];
+    let mut rows = vec![heading(["MEMBER", "ID", "ROLE", "VOTER", "STATE", "ADDRESS", "VERSION"])];
     for node in nodes {
         let absent = node.absent.as_ref();
         let state = match node.state.as_str() {

@@ -38,7 +38,7 @@ pub fn caller<T>(request: &Request<T>, cluster: &str) -> Result<Caller, Status> 
     let chain = request.peer_certs().unwrap_or_default();
     let Some(first) = chain.first() else {
         return Err(Status::unauthenticated(format!(
-            "a node or client certificate of cluster {cluster} is required"
+            "a member or client certificate of cluster {cluster} is required"
         )));
     };
     match names::of_certificate(first) {
@@ -52,7 +52,7 @@ pub fn caller<T>(request: &Request<T>, cluster: &str) -> Result<Caller, Status> 
             })
         }
         Some(_) | None => Err(Status::unauthenticated(format!(
-            "the certificate is not for a node or client of cluster {cluster}"
+            "the certificate is not for a member or client of cluster {cluster}"
         ))),
     }
 }
@@ -99,11 +99,11 @@ impl<M: Fn(NodeId) -> bool> Authenticator<M> {
         match &caller {
             Caller::Node(node) | Caller::Witness(node) if (self.is_member)(*node) => Ok(caller),
             Caller::Node(node) | Caller::Witness(node) => Err(Status::permission_denied(format!(
-                "node {node} is not a member of cluster {}",
+                "id {node} is not a member of cluster {}",
                 self.cluster
             ))),
             Caller::Client { .. } | Caller::Local if self.only_nodes => {
-                Err(Status::permission_denied("only nodes may call this service"))
+                Err(Status::permission_denied("only members may call this service"))
             }
             Caller::Client { .. } | Caller::Local => Ok(caller),
         }

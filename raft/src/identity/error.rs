@@ -8,11 +8,11 @@ use leasehold_raft_core::model::NodeId;
 /// Each message says what is wrong and what to do about it.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("no node in {}; run `leasehold init` or `leasehold join` first, or write a cluster file", .dir.display())]
+    #[error("no member in {}; run `leasehold init` or `leasehold join` first, or write a cluster file", .dir.display())]
     NoNode { dir: PathBuf },
     #[error(
-        "{} already holds node {name} of cluster {cluster}; choose another --data-dir, or remove \
-         the directory to create a new node; to change only the address, run `leasehold member \
+        "{} already holds member {name} of cluster {cluster}; choose another --data-dir, or remove \
+         the directory to create a new member; to change only the address, run `leasehold member \
          address {name} HOST:PORT`", .dir.display()
     )]
     Occupied { dir: PathBuf, name: String, cluster: String },
@@ -25,7 +25,7 @@ pub enum Error {
     #[error("data directory {} is in use by pid {pid}", .dir.display())]
     InUse { dir: PathBuf, pid: String },
     #[error(
-        "{} is damaged: {why}; remove this node from the cluster, and join again in an empty \
+        "{} is damaged: {why}; remove this member from the cluster, and join again in an empty \
          directory", .path.display()
     )]
     Damaged { path: PathBuf, why: String },
@@ -56,30 +56,30 @@ pub enum Error {
     Io { action: &'static str, path: PathBuf, source: io::Error },
     #[error("`{name}` is not a valid {what} name; use {rule}")]
     Name { what: &'static str, name: String, rule: &'static str },
-    #[error("`{address}` is not a valid node address: {why}; use IP:PORT or HOST:PORT")]
+    #[error("`{address}` is not a valid member address: {why}; use IP:PORT or HOST:PORT")]
     Address { address: String, why: &'static str },
     #[error(
         "the socket path {} is longer than the limit of {limit} bytes; choose a shorter --data-dir",
         .path.display()
     )]
     SocketPath { path: PathBuf, limit: usize },
-    #[error("this node has no CA key, so it cannot sign certificates; use a director")]
+    #[error("this member has no CA key, so it cannot sign certificates; use a director")]
     NoAuthority,
     #[error("the certificate signing request is invalid: {0}")]
     SigningRequest(&'static str),
-    #[error("the new certificate for this node was rejected: {0}")]
+    #[error("the new certificate for this member was rejected: {0}")]
     Renewal(String),
     #[error("{} cannot be used as the new CA: {why}", .path.display())]
     Successor { path: PathBuf, why: String },
     #[error(
-        "this node does not use the new CA yet; first run `leasehold ca adopt` on every member, \
+        "this member does not use the new CA yet; first run `leasehold ca adopt` on every member, \
          and restart each member"
     )]
     Adoption,
     #[error("the cluster's reply to the join request is invalid: {0}")]
     JoinAnswer(String),
     #[error(
-        "the cluster admitted this machine as node {node}, but the node's identity could not \
+        "the cluster admitted this host as member {node}, but its identity could not \
          be saved: {source}; after fixing that, run `leasehold member remove {name}` on a \
          member, and join again with a new token"
     )]

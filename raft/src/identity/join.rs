@@ -127,7 +127,7 @@ pub fn complete_join(pending: PendingJoin, answer: JoinResponse) -> Result<Direc
     let node = NodeId(answer.node);
     let cluster = answer.cluster;
     if !names::is_cluster(&cluster) || node == NodeId(0) {
-        return Err(unusable("its cluster id or node id is malformed"));
+        return Err(unusable("its cluster id or member id is malformed"));
     }
     let trusted = pem::certificates(&answer.ca_pem)
         .map_err(|_| unusable("its CA certificate cannot be parsed"))?;
@@ -135,7 +135,7 @@ pub fn complete_join(pending: PendingJoin, answer: JoinResponse) -> Result<Direc
         return Err(unusable("its CA does not match the token"));
     }
     tls::check_certificate(&answer.certificate_pem, &key, &answer.ca_pem, &cluster, node)
-        .map_err(|why| Error::JoinAnswer(format!("bad node certificate: {why}")))?;
+        .map_err(|why| Error::JoinAnswer(format!("bad member certificate: {why}")))?;
     let role = match answer.role.as_str() {
         "director" => Role::Director,
         "witness" => Role::Witness,

@@ -155,7 +155,7 @@ impl Settings {
             return Err(format!("`{}` is not a valid cluster id", self.cluster));
         }
         if self.node == NodeId(0) {
-            return Err("0 is not a valid node id".to_owned());
+            return Err("0 is not a valid member id".to_owned());
         }
         check_name(&self.name).map_err(|error| error.to_string())?;
         self.addresses().check().map_err(|error| error.to_string())
@@ -179,7 +179,7 @@ pub fn check_name(name: &str) -> Result<(), Error> {
         return Ok(());
     }
     let rule = "1 to 63 letters, digits, `-`, `_` or `.`, starting with a letter or digit";
-    Err(Error::Name { what: "node", name: name.to_owned(), rule })
+    Err(Error::Name { what: "member", name: name.to_owned(), rule })
 }
 
 /// Validates a listen address. Peers dial the same address, so it must not be a wildcard.
@@ -197,7 +197,7 @@ pub fn check_address(address: &str) -> Result<(), Error> {
     }
     if let Ok(ip) = bare.unwrap_or(host).parse::<IpAddr>() {
         return if ip.is_unspecified() {
-            refuse("other nodes cannot connect to a wildcard address")
+            refuse("other members cannot connect to a wildcard address")
         } else {
             Ok(())
         };

@@ -84,7 +84,7 @@ impl Directory {
         let identity = self.identity();
         let new = Authority::read_successor(&identity, file)?;
         if !identity.trusted().contains(&new.fingerprint()) {
-            let why = "this node does not trust it yet; first run `leasehold ca trust` on every \
+            let why = "this member does not trust it yet; first run `leasehold ca trust` on every \
                        member, and restart each member";
             return Err(Error::Successor { path: file.to_owned(), why: why.to_owned() });
         }

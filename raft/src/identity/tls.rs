@@ -166,10 +166,12 @@ impl ServerCertVerifier for Verifier {
         }
         match claims.map(|claims| claims.subject.principal) {
             Some(Principal::Node(node)) if only.is_some_and(|only| only != node) => {
-                Err(refuse("the server is another node of the cluster"))
+                Err(refuse("the server is another member of the cluster"))
             }
             Some(Principal::Node(_)) => Ok(ServerCertVerified::assertion()),
-            Some(Principal::Client(..)) | None => Err(refuse("the server has no node certificate")),
+            Some(Principal::Client(..)) | None => {
+                Err(refuse("the server has no member certificate"))
+            }
         }
     }
 
@@ -228,7 +230,7 @@ pub(super) fn check_certificate(
         return Err("it was not signed by the CA in ca.pem".to_owned());
     };
     let Claims { subject, node_rights: rights, .. } =
-        names::of_certificate(&der).ok_or("it is not a node certificate")?;
+        names::of_certificate(&der).ok_or("it is not a member certificate")?;
     if subject.cluster != cluster || subject.principal != Principal::Node(node) {
         let theirs = subject.cluster;
         let who = subject.principal;

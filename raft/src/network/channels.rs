@@ -54,7 +54,7 @@ pub fn into_transport(channel: Channel) -> Transport {
 
 /// A channel to a peer could not be set up.
 #[derive(Clone, Debug, thiserror::Error)]
-#[error("cannot reach node {node} at {address}: {reason}")]
+#[error("cannot reach member {node} at {address}: {reason}")]
 pub struct ChannelError {
     pub node: NodeId,
     pub address: String,

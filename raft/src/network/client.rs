@@ -258,7 +258,7 @@ impl Client {
 
     async fn vote_request(&self, rpc: &VoteRequest<TypeConfig>) -> Result<RaftMessage, RpcError> {
         if self.network.rollbacks.is_incomplete(rpc.last_log_id).await {
-            let why = Status::unavailable("this node lacks committed entries");
+            let why = Status::unavailable("this member lacks committed entries");
             return Err(RPCError::Network(NetworkError::new(&why)));
         }
         Ok(self.message(wire::encode(&wire::VoteRequest::from(rpc.clone()))))

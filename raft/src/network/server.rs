@@ -85,7 +85,7 @@ impl RaftHandler {
     fn read<T: DeserializeOwned>(&self, message: &RaftMessage) -> Result<T, Status> {
         if message.to != self.me.0 {
             return Err(Status::failed_precondition(format!(
-                "this is node {}, not node {}: the address has been reassigned",
+                "this is member {}, not member {}: the address has been reassigned",
                 self.me, message.to
             )));
         }
@@ -102,7 +102,7 @@ impl RaftHandler {
             Ok(())
         } else {
             Err(Status::permission_denied(format!(
-                "node {node} sent a message that claims to be from node {}",
+                "member {node} sent a message that claims to be from member {}",
                 vote.leader_id.voted_for
             )))
         }
@@ -110,7 +110,7 @@ impl RaftHandler {
 
     async fn may_vote(&self, rpc: &wire::VoteRequest) -> Result<(), Status> {
         if !rpc.leadership_transfer && Instant::now() < self.engine.votes_from {
-            return Err(Status::unavailable("this node has just started and does not vote yet"));
+            return Err(Status::unavailable("this member has just started and does not vote yet"));
         }
         let own = self.engine.raft.data_metrics().borrow_watched().last_log;
         if self.rollbacks.is_incomplete(own.max(rpc.last_log_id)).await {
@@ -146,7 +146,7 @@ fn is_witness(extensions: &Extensions) -> bool {
 }
 
 fn stopped(error: impl std::fmt::Display) -> Status {
-    Status::unavailable(format!("Raft has stopped on this node: {error}"))
+    Status::unavailable(format!("Raft has stopped on this member: {error}"))
 }
 
 #[tonic::async_trait]

@@ -41,13 +41,13 @@ impl Leadership {
 /// Why leadership did not move.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ElectionError {
-    #[error("this node is not the leader")]
+    #[error("this member is not the leader")]
     NotLeader,
     #[error("no leader was elected within {0:?}")]
     Undecided(Duration),
-    #[error("this node cannot start an election: {0}")]
+    #[error("this member cannot start an election: {0}")]
     Refused(String),
-    #[error("Raft has stopped on this node")]
+    #[error("Raft has stopped on this member")]
     Stopped,
 }
 

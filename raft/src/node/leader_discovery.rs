@@ -92,7 +92,7 @@ pub(super) async fn run(inner: Weak<Inner>) -> Option<()> {
                 Ok((peer, Some(LeaderReply::Removed))) if node.believes_removal_by(peer) => {
                     if !node.inner.removed.send_replace(true) {
                         tracing::error!(
-                            "this node was removed from the cluster, and holds no VIP and no \
+                            "this member was removed from the cluster, and holds no VIP and no \
                              vote; stop the daemon and wipe its data directory, which contains \
                              the cluster's keys"
                         );
@@ -194,8 +194,8 @@ impl RaftNode {
             self.follow(peer, vote).await;
             if is_news && Some(log.applied) > self.status().last_log {
                 tracing::error!(
-                    "this node was rolled back to a snapshot, and {} has entries that it lacks; it \
-                     catches up once every member answers, see `leasehold status`",
+                    "this member was rolled back to a snapshot, and {} has entries that it lacks; \
+                     it catches up once every member answers, see `leasehold status`",
                     self.state().borrow().name_of(peer)
                 );
             }

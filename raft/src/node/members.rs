@@ -38,9 +38,9 @@ pub struct Members {
 /// Why the membership did not change.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MembershipError {
-    #[error("this node is not the leader")]
+    #[error("this member is not the leader")]
     NotLeader { leader: Option<NodeId> },
-    #[error("node {0} is the leader; transfer the leadership first")]
+    #[error("member {0} is the leader; transfer the leadership first")]
     Leads(NodeId),
     #[error("the membership change was refused: {0}")]
     Refused(String),
@@ -87,7 +87,7 @@ impl RaftNode {
     pub async fn add_voter(&self, node: NodeId) -> Result<(), MembershipError> {
         let is_stopping = |state: &State| state.dynamic_quorum && state.stopped.contains_key(&node);
         if is_stopping(&self.inner.state.borrow()) {
-            return Err(MembershipError::Refused(format!("node {node} is stopping")));
+            return Err(MembershipError::Refused(format!("member {node} is stopping")));
         }
         self.change_voters(ChangeMembers::AddVoterIds(BTreeSet::from([node.0])), true).await
     }
@@ -230,7 +230,7 @@ impl RaftNode {
         let wait = self.wait_until_stored(node, self.status().last_log.unwrap_or_default());
         tokio::time::timeout(CATCH_UP_LIMIT, wait).await.unwrap_or_else(|_| {
             Err(MembershipError::Refused(format!(
-                "node {node} did not catch up with the log within {CATCH_UP_LIMIT:?}; check that \
+                "member {node} did not catch up with the log within {CATCH_UP_LIMIT:?}; check that \
                  it is running"
             )))
         })

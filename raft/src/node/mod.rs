@@ -69,7 +69,7 @@ pub enum StartError {
     Start(String),
     #[error("this data directory already belongs to a cluster")]
     Founded,
-    #[error("the first node of the new cluster did not become leader within {0:?}")]
+    #[error("the first member of the new cluster did not become leader within {0:?}")]
     NoLeader(Duration),
 }
 
@@ -77,15 +77,15 @@ pub enum StartError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotLeader {
     /// This node is a follower. `leader` is its leader, if known.
-    #[error("this node is not the leader")]
+    #[error("this member is not the leader")]
     Follows { leader: Option<NodeId> },
-    #[error("this node cannot confirm that it is the leader: {0}")]
+    #[error("this member cannot confirm that it is the leader: {0}")]
     Unproven(String),
 }
 
 impl NotLeader {
     pub(crate) fn stopped() -> Self {
-        Self::Unproven("Raft has stopped on this node".to_owned())
+        Self::Unproven("Raft has stopped on this member".to_owned())
     }
 
     pub(crate) fn no_quorum(limit: Duration) -> Self {

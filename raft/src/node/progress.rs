@@ -24,7 +24,7 @@ pub(super) enum Stall {
     Peers,
     #[error(
         "the leader has not applied a committed entry in time; check the load on the leader's \
-         machine"
+         host"
     )]
     Applying,
 }

@@ -37,7 +37,7 @@ pub struct Proposed {
 /// still take effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    #[error("this node is not the leader")]
+    #[error("this member is not the leader")]
     NotLeader { leader: Option<NodeId> },
     #[error("no leader accepted the change within {waited:?} ({last})")]
     NoLeader { waited: Duration, last: String },
@@ -102,7 +102,7 @@ impl RaftNode {
                 (Some(leader), _) if leader == self.node() => {
                     match self.propose_as(None, command.clone(), until).await {
                         Err(ProposeError::NotLeader { .. }) => {
-                            Attempt::Again("this node lost the leadership".to_owned())
+                            Attempt::Again("this member lost the leadership".to_owned())
                         }
                         done => Attempt::Done(done),
                     }
@@ -227,7 +227,7 @@ impl RaftNode {
             Ok(Err(status)) => return refused(leader, &status),
             Err(_) => {
                 return Attempt::Done(Err(ProposeError::Unknown(format!(
-                    "the leader, node {leader}, did not reply in time"
+                    "the leader, member {leader}, did not reply in time"
                 ))));
             }
         };
@@ -244,7 +244,7 @@ impl RaftNode {
 fn refused(leader: NodeId, status: &Status) -> Attempt {
     // `ProposeError::Unknown` adds this prefix again, so drop the leader's copy.
     let reason = status.message().trim_start_matches(OUTCOME_UNKNOWN);
-    let message = format!("node {leader}: {reason}");
+    let message = format!("member {leader}: {reason}");
     if never_sent(status) {
         return Attempt::Again(message);
     }

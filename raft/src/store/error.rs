@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 const REJOIN: &str = "keep the directory for inspection, run `leasehold member remove NAME` \
      on a healthy member, then join again with a new token into an empty data directory";
 
-const REBOOT: &str = "reboot the machine, because the damage may be only in the page cache; if \
+const REBOOT: &str = "reboot the host, because the damage may be only in the page cache; if \
     the error persists, keep the directory for inspection, run `leasehold member remove NAME` on \
     a healthy member, then join again with a new token into an empty data directory";
 

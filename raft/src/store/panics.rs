@@ -73,6 +73,6 @@ mod tests {
     #[test]
     fn damage_that_may_be_only_in_the_page_cache_asks_for_a_reboot() {
         let message = advice_within(&Origin::doubtful_file(Path::new("/log")));
-        assert!(message.contains("reboot the machine"), "{message}");
+        assert!(message.contains("reboot the host"), "{message}");
     }
 }

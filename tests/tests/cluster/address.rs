@@ -47,8 +47,7 @@ fn a_member_with_a_new_address_can_return_in_three_ways() -> Result<()> {
 
     // First: `member address` on the member itself, while its daemon runs.
     renumber(&cluster, 2, first, 203)?;
-    let problem =
-        format!("this machine no longer has 192.168.1.{first}, the address of member ds3");
+    let problem = format!("this host no longer has 192.168.1.{first}, the address of member ds3");
     // ds3 has no address to suggest if it polls between the removal of the old address and the
     // addition of the new one. Wait for its next poll.
     let remedy = "`leasehold member address ds3 192.168.1.203:7400`";

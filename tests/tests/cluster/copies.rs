@@ -61,7 +61,7 @@ fn a_rolled_back_member_elects_no_leader_that_lacks_an_acknowledged_change() -> 
     let leads = |member: &usize| {
         cluster
             .daemon(*member)
-            .is_ok_and(|daemon| daemon.output().concat().contains("this node is the leader"))
+            .is_ok_and(|daemon| daemon.output().concat().contains("this member is the leader"))
     };
     assert_eq!(until("an election", Duration::from_secs(8), || (1..3).find(leads)).ok(), None);
     first.run("nft", &["delete table ip out"])?;
@@ -115,7 +115,7 @@ fn a_clone_refuses_to_start_beside_its_original() -> Result<()> {
     copy(&cluster, &holder.data_dir, &scratch.join("clone"))?;
     let program = Program::new("clone", find_binary()?).args(["run", "--data-dir"]);
     let clone = program.arg(scratch.join("clone")).start(&host)?;
-    clone.wait_for_line("this machine is a clone of it", SOON)?;
+    clone.wait_for_line("this host is a clone of it", SOON)?;
     assert_eq!((clone.wait(SOON)?.code(), epoch()), (Some(1), before));
     Ok(())
 }
@@ -185,7 +185,7 @@ fn a_snapshot_from_before_the_others_joined_makes_no_second_holder() -> Result<(
     cluster.lan.heal_all()?;
     cluster.cli(0, &["wait"])?;
     assert_eq!(cluster.wait_for_holder(INSTANCE)?, 1);
-    assert!(!cluster.daemon(0)?.output().concat().contains("this node is the leader"));
+    assert!(!cluster.daemon(0)?.output().concat().contains("this member is the leader"));
     assert_eq!(observer.stop()?.duplicates(vip, Returns::AtMost(0)), []);
     Ok(())
 }

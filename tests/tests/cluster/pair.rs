@@ -86,7 +86,7 @@ fn commands_that_move_nothing_wait_for_no_vote() -> Result<()> {
 fn the_standby_does_not_hold_up_the_guard_of_the_voter() -> Result<()> {
     let mut cluster = pair()?;
     Fault::KillDaemon.inject(&cluster, INSTANCE, 0)?;
-    let report = cluster.daemon(0)?.wait_for_line("that this node's daemon is dead", SOON)?;
+    let report = cluster.daemon(0)?.wait_for_line("that this member's daemon is dead", SOON)?;
     assert!(report.contains("notified a member"), "{report}");
     cluster.mark_down(0);
     cluster.run(0)?;

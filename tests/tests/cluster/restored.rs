@@ -97,7 +97,7 @@ fn the_restored_voter_of_a_pair_gets_the_later_changes_from_the_standby() -> Res
     site.kill(&[0, 1])?;
     site.cluster.run(1)?;
     site.restore(0)?;
-    site.cluster.daemon(1)?.wait_for_line("this node has the newest log", SOON)?;
+    site.cluster.daemon(1)?.wait_for_line("this member has the newest log", SOON)?;
     site.wait_for_change(0, 4000)?;
     site.wait_for_vip()?;
     site.cluster.wait_for("the voter to lead", |this| this.leader().filter(|at| *at == 0)).map(drop)
@@ -116,7 +116,7 @@ fn with_a_change_that_the_survivor_lacks() -> Result<ClusterWithSnapshots> {
     survivor.feed("nft", &["-f", "-"], rule)?;
     site.change(4000)?;
     // This takes seconds, in which ds3 keeps asking its peers how far they are.
-    site.cluster.eventually_prints(2, &["status"], "the leader can't reach this node")?;
+    site.cluster.eventually_prints(2, &["status"], "the leader can't reach this member")?;
     site.kill(&[0, 1])?;
     survivor.run("nft", &["delete table ip in"])?;
     Ok(site)

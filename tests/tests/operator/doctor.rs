@@ -53,8 +53,8 @@ fn faults_are_found_and_reported() -> Result<()> {
     outsider.ip(&format!("addr add {VIP}/24 dev eth0"))?;
     let (found, line) = (failures(&cluster, 0), examine(&cluster, 0).1);
     let expected = format!(
-        "this node holds {VIP}, but another machine on eth0 also replies for it ({}); remove the \
-         address from that machine",
+        "this member holds {VIP}, but another host on eth0 also replies for it ({}); remove the \
+         address from that host",
         port.mac
     );
     assert_eq!(found, [expected.as_str()]);
@@ -128,7 +128,7 @@ fn the_fence_of_a_former_node_is_reported_and_removed() -> Result<()> {
     observer.wait_for(vip, Some(here), SOON)?;
     let own = pin_dir(&settings(&data_dir));
     let refused = host.run(&binary, &[doctor.as_slice(), &[own.as_str()]].concat());
-    assert!(refused.unwrap_err().to_string().contains("is this node's own fence"));
+    assert!(refused.unwrap_err().to_string().contains("is this member's own fence"));
     daemon.kill_tree()?;
     Ok(())
 }

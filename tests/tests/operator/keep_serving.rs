@@ -95,7 +95,7 @@ fn directors_try_changed_scripts_and_every_change_names_its_vips() -> Result<()>
     let asks = ["192.168.1.101 of VI_1 would be removed", "anyway?", "exit 1"];
     expect("apply --keep-serving FILE", Some("n"), &asks)?;
     expect("instance rm VI_1 --allow-empty", Some("n"), &asks)?;
-    let names = ["ds3 did not try the change", "removed: 192.168.1.101 of VI_1", "exit 0"];
+    let names = ["ds3 did not validate the change", "removed: 192.168.1.101 of VI_1", "exit 0"];
     expect("apply --keep-serving FILE", None, &names)?;
     expect("instance rm VI_1 --allow-empty", None, &["removed: 192.168.1.100 of VI_1"])
 }

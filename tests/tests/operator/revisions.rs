@@ -338,7 +338,7 @@ fn a_watch_reports_every_revision_and_ends_when_its_node_stops() -> Result<()> {
     session.cluster.daemon(follower)?.kill(Signal::SIGTERM)?;
     for watcher in [&all, &late] {
         watcher
-            .wait_for_line("leasehold: this node is stopping; connect to another member", SOON)?;
+            .wait_for_line("leasehold: this member is stopping; connect to another member", SOON)?;
         assert_eq!(watcher.wait(SOON)?.code(), Some(1));
     }
     session.cluster.daemon(follower)?.wait(Duration::from_secs(10))?;

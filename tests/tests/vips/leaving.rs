@@ -48,7 +48,7 @@ fn a_clean_stop_frees_the_vip_and_a_crash_does_not() -> Result<()> {
     // There is no other director, so the lease ends without a successor.
     let daemon = cluster.daemon(0)?;
     daemon.kill(Signal::SIGTERM)?;
-    daemon.wait_for_line("`leasehold close --all` to unblock them", SOON)?;
+    daemon.wait_for_line("`leasehold remove-fence` to unblock them", SOON)?;
     assert!(daemon.wait(SOON)?.success());
     cluster.mark_down(0);
     let successor = keepalived(&cluster, 0)?;
@@ -57,8 +57,10 @@ fn a_clean_stop_frees_the_vip_and_a_crash_does_not() -> Result<()> {
 
     cluster.run(0)?;
     cluster.wait_for("the VIP to be served again", |this| reaches(this).then_some(()))?;
-    let refused = cluster.cli(0, &["close", "--all"]).unwrap_err().to_string();
-    assert!(refused.contains("a daemon is running on this machine"), "{refused}");
+    for spelling in [&["remove-fence"][..], &["close", "--all"]] {
+        let refused = cluster.cli(0, spelling).unwrap_err().to_string();
+        assert!(refused.contains("a daemon is running on this host"), "{refused}");
+    }
     cluster.daemon(0)?.kill_tree()?;
     cluster.mark_down(0);
     // The systemd unit runs `close` after the daemon exits.
@@ -68,7 +70,7 @@ fn a_clean_stop_frees_the_vip_and_a_crash_does_not() -> Result<()> {
     // Simulate the removal of the package and its data.
     fs::remove_dir_all(&cluster.nodes()[0].data_dir).expect("the lab's own");
     let mark = successor.process().mark();
-    assert_eq!(cluster.cli(0, &["close", "--all"])?.trim(), "no fence is left on this machine");
+    assert_eq!(cluster.cli(0, &["remove-fence"])?.trim(), "no fence is left on this host");
     assert!(reaches(&cluster), "the address is not free");
     let lost = successor.process().wait_for_line_after(mark, "BACKUP", Duration::from_millis(100));
     assert!(lost.is_err(), "keepalived lost its own address: {lost:?}");

@@ -104,7 +104,8 @@ pub fn refused<E>(
     Ok(bad)
 }
 
-const UNTRIED: &str = "this service was not tried, because too many other services were refused";
+const UNTRIED: &str =
+    "this service was not validated, because too many other services were refused";
 
 /// One transaction that replaces the nftables table `name` with these services. Services that
 /// nftables cannot serve are omitted. If no service remains, the transaction removes the table.

@@ -248,7 +248,7 @@ fn system() -> io::Result<RootCertStore> {
     if roots.is_empty() {
         let why = found.errors.first().map_or_else(String::new, |error| format!(": {error}"));
         return Err(io::Error::other(format!(
-            "no CA certificates found on this machine{why}; install ca-certificates"
+            "no CA certificates found on this host{why}; install ca-certificates"
         )));
     }
     Ok(roots)

@@ -1,5 +1,5 @@
-//! The reference of the settings, derived from their shapes: the tables of docs/configuration.md,
-//! and the rows of the manual page.
+//! The reference of the settings, derived from their shapes: the tables of
+//! docs/reference/configuration.md, and the rows of the manual page.
 
 use std::collections::BTreeSet;
 

@@ -82,7 +82,7 @@ pub fn lost_at_stop(sources: &[Source<'_>], includes: &dyn Includes) -> Vec<Diag
             let name = statement.name();
             let lines = || statement.block.iter().flatten();
             if let Some(line) = lines().find(|line| line.name() == "shutdown_script") {
-                let message = "shutdown_script would run at the switch, and nothing would undo it";
+                let message = "shutdown_script would run at the cutover, and nothing would undo it";
                 errors.push(Diagnostic::error(Some(report.place(line.keyword.at)), message).hint(
 "remove it and reload keepalived, and let the system run any startup_script at boot"));
             }
@@ -149,9 +149,9 @@ fn warn_of_shared_includes<'a>(
         more => format!(" and {more} more"),
     };
     let place = Place { file: (*name).clone(), line: 1, column: 1 };
-    let message = format!("{first} and {node} both include {name}{more} from this machine");
+    let message = format!("{first} and {node} both include {name}{more} from this host");
     let hint = format!(
-        "if {node} has a different version of the file, copy it to this machine and include that \
+        "if {node} has a different version of the file, copy it to this host and include that \
          copy"
     );
     report.push(Diagnostic::warning(Some(place), message).hint(hint));
@@ -170,11 +170,11 @@ fn refuse_ambiguous(sources: &[Source<'_>], report: &mut Report) {
     for (index, source) in sources.iter().enumerate() {
         match source.node {
             None if sources.len() > 1 => refuse(
-                format!("no node name is given for {}", source.file),
-                "with several files, name the node of each: leasehold import ds1=FILE ds2=FILE",
+                format!("no member name is given for {}", source.file),
+                "with several files, name the member of each: leasehold import ds1=FILE ds2=FILE",
             ),
             Some(node) if sources[..index].iter().any(|earlier| earlier.node == Some(node)) => {
-                refuse(format!("two files are given for {node}"), "give one file per node");
+                refuse(format!("two files are given for {node}"), "give one file per member");
             }
             None | Some(_) => {}
         }

@@ -9,7 +9,7 @@ use leasehold_node_config::cluster_file::ListedMember;
 use super::cluster_file::{File, new_entry};
 use super::{Choices, Goal, Host, Refusal, WantedVip};
 
-pub(super) const OTHER_HOST: &str = "choose another host, or see members.md in the manual";
+pub(super) const OTHER_HOST: &str = "choose another host, or see guides/members.md in the manual";
 
 pub(super) struct Founded {
     pub(super) id: String,
@@ -60,7 +60,10 @@ impl Founded {
             let text = host.facts.director.file.as_ref().ok_or_else(|| {
                 let reason =
                     format!("{destination} is in a cluster already, without a cluster file");
-                Refusal::new(reason, "choose another host, or see cluster-file.md in the manual")
+                Refusal::new(
+                    reason,
+                    "choose another host, or see reference/cluster-file.md in the manual",
+                )
             })?;
             files.push(own_file(host, text)?);
         }
@@ -133,7 +136,7 @@ impl Founded {
             // Only a daemon can tell whether the cluster would rehearse, or serve.
             Goal::Keepalived(_) if !hosts.iter().any(|host| host.facts.director.is_active) => (
                 "which is stopped and may take the VIPs when it starts".to_owned(),
-                "to rehearse again, see \"Going back\" in migrating.md in the manual",
+                "to rehearse again, see \"Going back\" in guides/migrating.md in the manual",
             ),
             Goal::Keepalived(_) => {
                 let is_new =

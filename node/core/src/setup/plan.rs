@@ -213,7 +213,8 @@ fn check_one_cluster(hosts: &[Host], members: &[PlannedMember]) -> Result<(), Re
     let own = director.map(|(_, _, cluster)| *cluster);
     joined.iter().find(|(_, _, cluster)| Some(*cluster) != own).map_or(Ok(()), |(host, ..)| {
         let reason = format!("{host} has the data of another cluster with these members");
-        let remedy = "save its configuration with `leasehold export --local`, and see \"Wiping a member\" in recovery.md in the manual";
+        let remedy = "save its configuration with `leasehold export --local`, and see \
+                      \"Wiping a member\" in guides/recovery.md in the manual";
         Err(Refusal::new(reason, remedy))
     })
 }

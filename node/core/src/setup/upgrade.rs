@@ -7,7 +7,7 @@ use super::{Backup, Host, Origin, Refusal, Unit, UnitFacts, Version};
 /// Earlier versions have neither a whole backup nor `ok-to-stop`.
 const OLDEST: Version = Version::release([0, 3, 0]);
 
-const BY_HAND: &str = "upgrade it by hand, as upgrading.md in the manual says";
+const BY_HAND: &str = "upgrade it by hand, as guides/upgrading.md in the manual says";
 
 #[derive(Clone, Debug)]
 pub struct Plan {

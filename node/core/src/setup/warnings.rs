@@ -33,7 +33,7 @@ pub fn warnings(plan: &Plan, goal: &Goal, hosts: &[Host]) -> Vec<String> {
     all.extend(named(&is_virtual).filter(|_| is_new && !plan.has_timing).map(|names| {
         format!(
             "A backup or migration can pause the virtual machines {names}, which moves the VIP. A \
-             timing of 3s avoids that; see timing.md in the manual."
+             timing of 3s avoids that; see guides/failover.md in the manual."
         )
     }));
     if is_new {
@@ -47,14 +47,14 @@ pub fn warnings(plan: &Plan, goal: &Goal, hosts: &[Host]) -> Vec<String> {
     {
         all.push(
             "Two directors cannot tell which of them is cut off from the clients, unless you set \
-             track_gateway; see troubleshooting.md in the manual."
+             track_gateway; see guides/failover.md in the manual."
                 .to_owned(),
         );
     }
     if plan.members.len() == 2 && !plan.has_arbiter {
         all.push(
-            "A pair does not survive its holder's death without --witness or an arbiter; see pair.md \
-             in the manual."
+            "A pair does not survive its holder's death without --witness or an arbiter; see \
+             guides/pair.md in the manual."
                 .to_owned(),
         );
     }

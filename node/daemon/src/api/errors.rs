@@ -90,14 +90,17 @@ pub(super) fn invalid(faults: &[String]) -> Status {
 pub(super) fn find_node(state: &State, name: &str) -> Result<NodeId, Status> {
     state.node_named(name).map(|(node, _)| node).ok_or_else(|| {
         let known: Vec<_> = state.members.values().map(|member| member.name.as_str()).collect();
-        Status::not_found(format!("no node is called {name}; the members are {}", known.join(", ")))
+        Status::not_found(format!(
+            "no member is called {name}; the members are {}",
+            known.join(", ")
+        ))
     })
 }
 
 pub(crate) fn no_instance(state: &State, name: &str) -> Status {
     if state.is_rehearsing() {
         return Status::failed_precondition(
-            "keepalived has the instances until the switch; see `leasehold migrate status`",
+            "keepalived has the instances until the cutover; see `leasehold migrate status`",
         );
     }
     let known: Vec<_> = state.config.instances.keys().map(String::as_str).collect();

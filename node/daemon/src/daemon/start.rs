@@ -139,9 +139,9 @@ async fn start(settings: Settings) -> anyhow::Result<()> {
 
 fn renew_certificate(directory: &mut Directory) {
     match directory.renew(SystemTime::now()) {
-        Ok(true) => tracing::info!("this node's certificate was renewed"),
+        Ok(true) => tracing::info!("this member's certificate was renewed"),
         Ok(false) => {}
-        Err(error) => tracing::warn!("cannot renew this node's certificate: {error}"),
+        Err(error) => tracing::warn!("cannot renew this member's certificate: {error}"),
     }
 }
 
@@ -253,7 +253,7 @@ fn open_store(directory: &mut Directory) -> anyhow::Result<store::Opened> {
     let path = directory.store();
     if !store::exists(&path)? && directory.settings().incarnation > 0 {
         bail!(
-            "{}: the Raft log of node {} is missing, so this node could vote twice; run \
+            "{}: the Raft log of member {} is missing, so this member could vote twice; run \
              `leasehold member remove {}` on another member, then join again with an empty data \
              directory",
             path.display(),

@@ -18,8 +18,8 @@ use leasehold_raft::state::State;
 use leasehold_raft::store;
 
 /// The note for the operator after a clean stop.
-pub const FENCE_STAYS: &str = "the VIPs stay fenced on this machine until another \
-     program, such as keepalived, binds and announces them; run `leasehold close --all` to \
+pub const FENCE_STAYS: &str = "the VIPs stay fenced on this host until another \
+     program, such as keepalived, binds and announces them; run `leasehold remove-fence` to \
      unblock them now";
 
 /// Unbinds the VIPs that an earlier start may have bound, according to this node's Raft log.
@@ -122,7 +122,7 @@ async fn refuse_if_bound(vips: &Fenced) -> anyhow::Result<()> {
     };
     bail!(
         "{address} is bound to {interface} and stays blocked, because another director may be \
-         serving it; if no director is, run `leasehold close --all` to unblock it"
+         serving it; if no director is, run `leasehold remove-fence` to unblock it"
     )
 }
 

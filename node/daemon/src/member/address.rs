@@ -57,7 +57,7 @@ impl Handle {
     /// address.
     pub(crate) async fn listen(&self, address: String) -> anyhow::Result<()> {
         let (answer, done) = oneshot::channel();
-        let stopping = || anyhow!("this node is stopping");
+        let stopping = || anyhow!("this member is stopping");
         self.orders.send(ListenRequest { address, answer }).await.map_err(|_| stopping())?;
         done.await.map_err(|_| stopping())?
     }
@@ -217,7 +217,7 @@ impl Reconciler {
         let peers: Vec<String> = peers.iter().map(|(_, address)| address.clone()).collect();
         let check =
             move || own_address::notice(&name, &listens, peers.iter().map(String::as_str), &vips);
-        tokio::task::spawn_blocking(check).await.context("reading this machine's addresses")
+        tokio::task::spawn_blocking(check).await.context("reading this host's addresses")
     }
 
     /// The peers' addresses from the log. While the log is empty, uses the addresses saved at the

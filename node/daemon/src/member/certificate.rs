@@ -28,9 +28,11 @@ pub(crate) async fn renew_when_due(
             let now = state.borrow().clone();
             let result = renew(&dialer, &directory, &now).await;
             match &result {
-                Ok(()) => tracing::info!("this node's certificate was renewed"),
+                Ok(()) => tracing::info!("this member's certificate was renewed"),
                 Err(_) if has_warned => {}
-                Err(error) => tracing::warn!("cannot renew this node's certificate yet: {error:#}"),
+                Err(error) => {
+                    tracing::warn!("cannot renew this member's certificate yet: {error:#}")
+                }
             }
             has_warned = result.is_err();
         }

@@ -46,7 +46,7 @@ pub(crate) async fn run(Inputs { node, state, liveness, sources, pace, report }:
     priority::lower_thread();
     let addresses = match Addresses::open() {
         Ok(addresses) => addresses,
-        Err(error) => return tracing::warn!(%error, "this member can't try the VIPs as a client"),
+        Err(error) => return tracing::warn!(%error, "this member can't check the VIPs as a client"),
     };
     let client = Client { addresses: &addresses, sources: &sources };
     let mut probes = ClientProbes::default();

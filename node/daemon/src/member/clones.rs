@@ -32,7 +32,7 @@ const CLAIMED_WITHIN: Duration = Duration::from_millis(30);
 /// If both machines start together, that with the higher MAC address gives the other this long to run.
 const HEAD_START: Duration = Duration::from_secs(4);
 
-const REMEDY: &str = "to make this machine a member too, empty its data directory and join under \
+const REMEDY: &str = "to make this host a member too, empty its data directory and join under \
                       another name and address";
 
 /// Fails if another machine runs as this member.
@@ -43,7 +43,7 @@ pub(crate) async fn refuse(settings: &Settings, dialer: &Dialer) -> anyhow::Resu
         return refuse_at_same_address(settings, &own).await;
     }
     if dialer.answers(settings.node, address, ORIGINAL_ANSWERS_WITHIN).await {
-        bail!("{name} already runs at {address}, so this machine is a clone of it; {REMEDY}");
+        bail!("{name} already runs at {address}, so this host is a clone of it; {REMEDY}");
     }
     Ok(())
 }
@@ -98,8 +98,8 @@ async fn refuse_at_same_address(settings: &Settings, own: &BTreeSet<IpAddr>) -> 
         bail!(conflict.describe_clone(name));
     }
     tracing::warn!(
-        "the machine {other} has {address} too, the address of {name}; remove the address there, or \
-         switch that machine off if it is a clone"
+        "the host {other} has {address} too, the address of {name}; remove the address there, or \
+         switch that host off if it is a clone"
     );
     Ok(())
 }
@@ -117,7 +117,7 @@ impl Conflict {
     fn describe_clone(self, name: &str) -> String {
         let Self { address, other, .. } = self;
         format!(
-            "{name} already runs on the machine {other}, which has {address} too, so one of the two \
+            "{name} already runs on the host {other}, which has {address} too, so one of the two \
              is a clone; switch the clone off, or {REMEDY}"
         )
     }

@@ -229,7 +229,7 @@ async fn watch_quorum(
         match watch.lost() {
             Some(lost) => tracing::error!(
                 "quorum lost: {}; no VIP can move until a majority of the voters is back, and this \
-                 node keeps its VIPs only while its renewals reach a majority",
+                 member keeps its VIPs only while its renewals reach a majority",
                 lost.voters
             ),
             None => tracing::warn!("quorum is back: {}", describe_event(&event).text),

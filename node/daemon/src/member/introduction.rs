@@ -29,7 +29,9 @@ pub(crate) async fn record_spare_addresses(raft: RaftNode, settings: Settings) -
         }
         match raft.propose(Command::SpareAddresses { node, addresses: addresses.clone() }).await {
             Ok(_) => return Some(()),
-            Err(error) => tracing::debug!(%error, "cannot record this node's spare addresses yet"),
+            Err(error) => {
+                tracing::debug!(%error, "cannot record this member's other addresses yet")
+            }
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -41,7 +43,7 @@ pub(crate) async fn run(raft: RaftNode, settings: Settings, incarnation: u64) {
         match raft.found().await {
             // `Founded` means that an earlier run founded the cluster.
             Ok(()) | Err(StartError::Founded) => {}
-            Err(error) => thread::die(&format!("founding the cluster: {error}")),
+            Err(error) => thread::die(&format!("creating the cluster: {error}")),
         }
     }
     let mut state = raft.state();
@@ -50,7 +52,7 @@ pub(crate) async fn run(raft: RaftNode, settings: Settings, incarnation: u64) {
         let now = state.borrow_and_update().clone();
         if let Some(own) = now.members.get(&settings.node).filter(|own| own.name != settings.name) {
             thread::die(&format!(
-                "node.json calls this node {}, but it joined as {}; correct `name` there",
+                "node.json calls this member {}, but it joined as {}; correct `name` there",
                 settings.name, own.name
             ));
         }

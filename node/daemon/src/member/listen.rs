@@ -59,7 +59,7 @@ fn bind_first(listen: &str, addresses: Vec<SocketAddr>) -> anyhow::Result<TcpLis
     let ip = listener.local_addr()?.ip();
     if !ip.is_unspecified() && !own_addresses().contains(&ip) {
         tracing::warn!(
-            "this machine does not have the address {ip} yet, so peers can't reach this node; \
+            "this host does not have the address {ip} yet, so peers can't reach this member; \
              add the address, or correct `listen` in node.json"
         );
     }

@@ -36,7 +36,7 @@ pub fn missing_ip(listen: &str) -> Option<IpAddr> {
 /// Fails if this machine does not have the address of `listen`.
 pub fn check_here(listen: &str) -> anyhow::Result<()> {
     if let Some(ip) = missing_ip(listen) {
-        bail!("this machine does not have {ip}; add the address, then try again");
+        bail!("this host does not have {ip}; add the address, then try again");
     }
     Ok(())
 }
@@ -60,7 +60,7 @@ pub fn check_reachable(listen: &str) -> anyhow::Result<()> {
     if ip.is_loopback() && listen.parse::<SocketAddr>().is_err() && !listen.starts_with("localhost")
     {
         bail!(
-            "{listen} resolves to {ip} on this machine, where no other member can connect; use an \
+            "{listen} resolves to {ip} on this host, where no other member can connect; use an \
              IP address, or correct /etc/hosts"
         );
     }
@@ -86,7 +86,7 @@ pub fn notice<'a>(
         },
     );
     Some(Problem::new(
-        format!("this machine no longer has {gone}, the address of member {name}"),
+        format!("this host no longer has {gone}, the address of member {name}"),
         format!(
             "restore the address, or run `leasehold member address {name} {new}` here; if most \
              members have new addresses, stop them all and use `leasehold recover --address` instead"
@@ -125,11 +125,11 @@ mod tests {
         assert_eq!(notice("ds3", "127.0.0.1:7400", [], &BTreeSet::new()), None);
         assert_eq!(
             notice("ds3", ELSEWHERE, ["127.0.0.1:7400"], &BTreeSet::new()).unwrap().to_string(),
-            "this machine no longer has 192.0.2.77, the address of member ds3; restore the \
+            "this host no longer has 192.0.2.77, the address of member ds3; restore the \
              address, or run `leasehold member address ds3 HOST:7400` here; if most members have new \
              addresses, stop them all and use `leasehold recover --address` instead"
         );
         let refused = check_here(ELSEWHERE).unwrap_err().to_string();
-        assert!(refused.starts_with("this machine does not have 192.0.2.77"), "{refused}");
+        assert!(refused.starts_with("this host does not have 192.0.2.77"), "{refused}");
     }
 }

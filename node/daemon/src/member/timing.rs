@@ -55,7 +55,7 @@ pub(crate) fn read(directory: &Directory, expected: Option<Profile>) -> anyhow::
         && ![profile, profile.in_first_release()].map(Timing::profile).contains(&timing)
     {
         bail!(
-            "--profile {profile} differs from the cluster's timing, {timing}, and all nodes \
+            "--profile {profile} differs from the cluster's timing, {timing}, and all members \
              must use the same timing; start without --profile, then run `leasehold timing \
              {profile}`"
         );

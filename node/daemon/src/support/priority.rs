@@ -53,7 +53,7 @@ pub fn raise(real_time: bool) {
         return;
     }
     if let Err(error) = setpriority_process(None, DAEMON_NICE) {
-        tracing::warn!(%error, "can't raise the priority; this node may lose leases under high CPU load");
+        tracing::warn!(%error, "can't raise the priority; this member may lose leases under high CPU load");
         return;
     }
     RAISED.store(true, Ordering::Relaxed);

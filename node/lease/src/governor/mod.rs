@@ -135,7 +135,7 @@ impl Governor {
             }
             Event::Leadership(term) => {
                 if let Some(term) = term {
-                    tracing::info!(term, "this node is the leader");
+                    tracing::info!(term, "this member is the leader");
                 }
                 self.recorder.handle_leadership(term, &self.published.borrow(), now, unix_ms());
                 self.leader.handle_inherited(self.raft.status().last_log.unwrap_or(0));
@@ -215,7 +215,10 @@ impl Governor {
             }
             LeaderCommand::Log(Notice::Stalled { late }) => {
                 raft.record_stall();
-                tracing::warn!(?late, "this node was stalled; restarting the lease expiry timers");
+                tracing::warn!(
+                    ?late,
+                    "this member was stalled; restarting the lease expiry timers"
+                );
             }
         }
     }

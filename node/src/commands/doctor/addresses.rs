@@ -17,8 +17,8 @@ pub(super) async fn permanent(config: &Config) -> Option<Finding> {
     all.retain(|bound| bound.own && vips.contains(&bound.address));
     let names = all.iter().map(|bound| format!("{} on {}", bound.address, bound.interface));
     let text = format!(
-        "another program has configured {}, so this machine can't reach another holder; remove \
-         that from the machine's network settings, and with `ip address del`",
+        "another program has configured {}, so this host can't reach another holder; remove \
+         that from the host's network settings, and with `ip address del`",
         names.reduce(|all, name| format!("{all}, {name}"))?
     );
     Some(Finding::warning("vips", text))

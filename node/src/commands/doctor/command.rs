@@ -67,8 +67,8 @@ fn remove(target: &Target, path: &Path) -> anyhow::Result<()> {
     let own = Identity::read(target.data_dir()).map(|(_, identity)| pin_dir(&identity));
     if own.is_ok_and(|own| own == path) {
         bail!(
-            "{} is this node's own fence; to remove it, stop the daemon and run `leasehold close \
-             --all`",
+            "{} is this member's own fence; to remove it, stop the daemon and run `leasehold \
+             remove-fence`",
             path.display()
         );
     }

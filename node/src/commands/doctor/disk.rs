@@ -57,8 +57,9 @@ pub(super) fn examine(data_dir: &Path, settings: &Settings) -> Vec<Finding> {
 
 fn kind(shown: &str, kind: FsType) -> Option<Finding> {
     if kind == TMPFS_MAGIC {
-        let text =
-            format!("{shown} is in memory (tmpfs), so a reboot erases this node; use a local disk");
+        let text = format!(
+            "{shown} is in memory (tmpfs), so a reboot erases this member; use a local disk"
+        );
         return Some(Finding::failure(CHECK, text));
     }
     (kind == NFS_SUPER_MAGIC).then(|| {

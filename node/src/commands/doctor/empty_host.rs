@@ -13,7 +13,7 @@ pub(super) fn examine(cluster_file: &Path) -> Vec<Finding> {
     let host = match Host::read(cluster_file, None) {
         Ok(Some(host)) => host,
         Ok(None) => {
-            let why = format!("this machine has none of the addresses in {shown}; list it there");
+            let why = format!("this host has none of the addresses in {shown}; list it there");
             return vec![Finding::failure("file", why)];
         }
         Err(error) => return vec![Finding::failure("file", format!("{error:#}"))],

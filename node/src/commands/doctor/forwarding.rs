@@ -141,7 +141,7 @@ async fn probe_return_paths(pairs: Vec<Pair>) -> Vec<Finding> {
     let to_finding = |(vip, servers): (IpAddr, BTreeSet<SocketAddr>)| {
         let servers: Vec<_> = servers.iter().map(ToString::to_string).collect();
         let text = format!(
-            "connections to {} work from this machine's own address but not from {vip}, so NAT \
+            "connections to {} work from this host's own address but not from {vip}, so NAT \
              clients get no reply; on the real server, set the gateway for replies to a VIP on \
              the real server's network; that VIP must be in the same instance as {vip}",
             servers.join(" and ")

@@ -26,7 +26,7 @@ pub(super) fn address(settings: &Settings, status: Option<&Status>) -> Finding {
     };
     match notice {
         Some(notice) => Finding::failure("address", notice),
-        None => Finding::ok("address", format!("this machine has the listen address {listen}")),
+        None => Finding::ok("address", format!("this host has the listen address {listen}")),
     }
 }
 
@@ -48,7 +48,7 @@ pub(super) fn certificate(identity: &Identity, role: Role, now: SystemTime) -> F
         let text = format!("expired on {}; {}", day(node), expired_witness::REMEDY);
         return Finding::failure("certificate", text);
     }
-    let what = "check this machine's clock; a running daemon renews the certificate by itself";
+    let what = "check this host's clock; a running daemon renews the certificate by itself";
     let verdict = if node > now { Verdict::Warning } else { Verdict::Failure };
     Finding::new(verdict, "certificate", format!("{dates}; {what}"))
 }

@@ -74,7 +74,7 @@ pub(super) fn other_fences(pin_dir: &Path, vips: &BTreeSet<IpAddr>) -> Vec<Findi
                 Finding::failure(
                     "fence",
                     format!(
-                        "another fence, {other}, drops the traffic of {}; if its node no longer \
+                        "another fence, {other}, drops the traffic of {}; if its member no longer \
                          exists, run `leasehold doctor --remove-fence {other}`",
                         guarded[0]
                     ),
@@ -169,7 +169,7 @@ pub(super) fn sysctls(interface: &str) -> Vec<Finding> {
     findings.retain(|finding| !is_routed || finding.name.ends_with("arp_announce"));
     if findings.is_empty() {
         let state = match is_routed {
-            true => "does not use ARP, so its VIPs need a route to this machine",
+            true => "does not use ARP, so its VIPs need a route to this host",
             false => "is set up for VIPs",
         };
         return vec![Finding::ok("sysctl", format!("{interface} {state}"))];

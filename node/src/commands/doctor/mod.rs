@@ -156,7 +156,7 @@ pub(crate) async fn examine(
 
 fn describe(settings: &Settings) -> String {
     let Settings { name, node, role, cluster, listen, .. } = settings;
-    format!("{name} is node {node}, a {role}, of cluster {cluster}, at {listen}")
+    format!("{name} is member {node}, a {role}, of cluster {cluster}, at {listen}")
 }
 
 /// The interfaces that this node binds VIPs to.

@@ -112,12 +112,12 @@ pub(super) fn probe_vips(settings: &Settings, config: &Config, status: &Status) 
                 found.push(Finding::failure(
                     "vips",
                     format!(
-                        "this node holds {address}, but another machine on {interface} also \
-                         replies for it ({others}); remove the address from that machine"
+                        "this member holds {address}, but another host on {interface} also \
+                         replies for it ({others}); remove the address from that host"
                     ),
                 ));
             } else if macs.len() > 1 {
-                let text = format!("several machines on {interface} reply for {address}: {others}");
+                let text = format!("several hosts on {interface} reply for {address}: {others}");
                 found.push(Finding::failure("vips", text));
             }
         }

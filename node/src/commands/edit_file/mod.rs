@@ -281,7 +281,8 @@ impl Session<'_> {
             let answer = config::submit(self.target, &edited.config, request)?;
             ensure!(
                 !is_try || answer.preflight.is_some(),
-                "the leader runs an earlier version, which can't try a change; finish the upgrade first"
+                "the leader runs an earlier version, which can't validate a change; finish the \
+                 upgrade first"
             );
             Ok(answer)
         })

@@ -35,11 +35,11 @@ use crate::support::units::{self, how_to_start};
 
 #[derive(Debug, Args)]
 pub(crate) struct Recover {
-    /// The new address that this node listens on, and that other members connect to.
+    /// The new address that this member listens on, and that other members connect to.
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) listen: Option<String>,
     /// Keep the cluster, and set its members' new addresses. Give the same list on every member.
-    #[arg(long, value_name = "NODE=HOST:PORT", num_args = 1.., value_parser = node_and_address,
+    #[arg(long, value_name = "MEMBER=HOST:PORT", num_args = 1.., value_parser = node_and_address,
           conflicts_with = "listen")]
     pub(crate) address: Vec<(String, String)>,
     /// The cluster file that names a pair's arbiter, if it is not at the default path.
@@ -52,7 +52,9 @@ fn node_and_address(argument: &str) -> Result<(String, String), String> {
         Some((node, address)) if !node.is_empty() && !address.is_empty() => {
             Ok((node.to_owned(), address.to_owned()))
         }
-        Some(_) | None => Err("expected NODE=HOST:PORT, such as ds1=192.168.2.181:7400".to_owned()),
+        Some(_) | None => {
+            Err("expected MEMBER=HOST:PORT, such as ds1=192.168.2.181:7400".to_owned())
+        }
     }
 }
 
@@ -187,7 +189,7 @@ fn warn_if_address_missing(listen: &str, state: &State) {
         let all: Vec<_> =
             state.members.values().map(|member| format!("{}=HOST:PORT", member.name)).collect();
         out::note(&format!(
-            "This machine does not have its listen address {missing}. Pass --listen HOST:PORT to \
+            "This host does not have its listen address {missing}. Pass --listen HOST:PORT to \
              set a new address.\nIf the other members still exist and only their addresses \
              changed, keep the cluster instead: run `leasehold recover --address {}` on each \
              member.",
@@ -237,7 +239,7 @@ fn rebuild(
     let mut founded = found(&path, &name, addresses, timing)?;
     let mut state = survey.state.clone();
     newer.inspect(|newer| state.adopt_config(newer));
-    let mut state = state.recovered(node, &founded.cluster).context("this node is not a member")?;
+    let mut state = state.recovered(node, &founded.cluster).context("this host is not a member")?;
     let proof = predecessor(&old.identity(), &survey.state, &founded.directory.identity());
     state.predecessor = Some(Arc::new(proof));
     let store = founded.directory.store();
@@ -288,7 +290,7 @@ fn swap(data_dir: &Path, old: &Settings, new: &Path, cluster: &str) -> anyhow::R
     let parent = parent.parent().context("the data directory has no parent directory")?;
     File::open(parent)?.sync_all().with_context(|| format!("syncing {}", parent.display()))?;
     out::data(&format!(
-        "{} is node 1 of the new cluster {cluster}; the old data is kept in {}; next: {}, then \
+        "{} is member 1 of the new cluster {cluster}; the old data is kept in {}; next: {}, then \
          run `leasehold rejoin` on each other member that still runs, and wipe the data directory \
          of each lost host before Leasehold starts there",
         old.name,

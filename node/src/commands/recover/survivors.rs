@@ -80,8 +80,8 @@ pub(super) async fn ask(
         match fetched {
             Ok(state) if differ((identity.node(), own), (*node, &state)) => {
                 findings.notes.push(format!(
-                    "The log of {name} differs from this node's, so its revision {} is not taken. \
-                     `leasehold rejoin` there will save it.",
+                    "The log of {name} differs from this member's, so its revision {} is not \
+                     taken. `leasehold rejoin` there will save it.",
                     state.revision
                 ));
                 continue;

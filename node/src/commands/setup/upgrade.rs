@@ -81,7 +81,8 @@ fn describe(plan: &Plan, hosts: &[Host], remotes: &[Remote], accepts_outage: boo
     }
     sheet.line(
         Tone::Warning,
-        "Once the last member is upgraded, there is no way back. Read upgrading.md in the new manual first.",
+        "Once the last member is upgraded, there is no way back. Read guides/upgrading.md in the \
+         new manual first.",
     );
     sheet.text
 }

@@ -25,7 +25,8 @@ use crate::args::Safeguards;
 /// The limit of attempts when concurrent edits conflict. In each round, one of the writers succeeds.
 const ATTEMPTS: usize = 32;
 
-const PASSED: &str = "the directors have tried the change, and no VIP that it lists would go down";
+const PASSED: &str =
+    "the directors have validated the change, and no VIP that it lists would go down";
 
 /// How a command's change is made.
 #[derive(Clone, Copy, Default)]
@@ -174,8 +175,8 @@ fn result_of(dry_run: &ApplyResponse) -> anyhow::Result<PreflightResult> {
         return Ok(dry_run.preflight.clone().unwrap_or_default());
     }
     let plan: Plan = serde_json::from_str(&dry_run.plan_json)?;
-    let untried = "warning: no check was tried, because this member or the leader is a witness or \
-                   runs an older version";
+    let untried = "warning: the change was not validated, because this member or the leader is a \
+                   witness or runs an older version";
     let mut result = PreflightResult { warnings: vec![untried.to_owned()], ..Default::default() };
     let lost = plan.moves.iter().filter(|moved| moved.from.is_some() && moved.to.is_none());
     for Move { subject, name, why, .. } in lost {

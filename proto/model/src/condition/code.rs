@@ -96,7 +96,7 @@ codes! {
     Removed, "removed", Down, [Uninformed],
         "stop the daemon and wipe the data directory, which contains the cluster's keys";
     NotReached, "not_reached", Warning, [Uninformed],
-        "allow TCP and UDP from the other members to that port in this machine's firewall";
+        "allow TCP and UDP from the other members to that port in this host's firewall";
     LeaderSilent, "leader_silent", Warning, [Uninformed],
         "ask again in a moment, or finish the upgrade";
     AlertsSilenced, "alerts_silenced", Notice, [],
@@ -104,11 +104,11 @@ codes! {
     Paused, "paused", Notice, [],
         "to end the pause, run `leasehold resume`";
     NeedsWitness, "needs_witness", Notice, [],
-        "add a witness or an arbiter to the cluster file; see pair.md in the manual";
+        "add a witness or an arbiter to the cluster file; see guides/pair.md in the manual";
     ArbiterFailing, "arbiter_failing", Warning, [Arbiter],
         "check the arbiter, and run `leasehold doctor` on that director";
     ArbiterUnfit, "arbiter_unfit", Warning, [Arbiter],
-        "choose another arbiter; see pair.md in the manual";
+        "choose another arbiter; see guides/pair.md in the manual";
     ArbiterUntested, "arbiter_untested", Notice, [Arbiter],
         "wait until the test has ended";
     ArbiterSlow, "arbiter_slow", Notice, [],
@@ -132,8 +132,8 @@ codes! {
          other VIPs";
     LeftToKeepalived, "left_to_keepalived", Ineligible, [],
         "to take over, run `systemctl disable --now keepalived` on its backups and then on its \
-         master, and remove the VIP if it stays bound; to rehearse first, see migrating.md in the \
-         manual";
+         master, and remove the VIP if it stays bound; to rehearse first, see guides/migrating.md \
+         in the manual";
     Witness, "witness", Ineligible, [OfMember],
         "nothing to do";
     WitnessSecret, "witness_secret", Warning, [],
@@ -205,7 +205,7 @@ codes! {
     ClientCheckFailed, "client_check_failed", Down, [],
         "check the service, the holder's firewall and its switch port";
     ClientCheckFailedBefore, "client_check_failed_before", Suspect, [],
-        "repair that director, and the condition ends once the check has passed for 60 s";
+        "repair that director, and the problem ends once the check has passed for 60 s";
     DirectorUnproven, "director_unproven", Notice, [],
         "repair that director, and try it with `leasehold move`";
     PingUnanswered, "ping_unanswered", Warning, [],
@@ -220,9 +220,9 @@ codes! {
     ConntrackFull, "conntrack_full", Warning, [],
         "raise net.netfilter.nf_conntrack_max, or shorten the timeouts";
     Flapping, "flapping", Notice, [],
-        "set the `preempt_delay_ms` or the ttl that the condition gives";
+        "set the `preempt_delay_ms` or the ttl that the problem names";
     CloudUnattached, "cloud_unattached", Warning, [RefusesClients],
-        "wait for the provider, or see the holder's other conditions";
+        "wait for the provider, or see the holder's other problems";
     CloudFailed, "cloud_failed", Impaired, [],
         "check the director's credentials and its route to the provider";
     CloudUntested, "cloud_untested", Impaired, [Pending],
@@ -247,7 +247,7 @@ codes! {
     ChannelFailing, "channel_failing", Notice, [],
         "correct or remove it in `[global.alerts]`, and run `leasehold alert test`";
     AddressConflict, "address_conflict", Warning, [],
-        "remove the address from that machine";
+        "remove the address from that host";
     ForeignMaster, "foreign_master", Warning, [],
         "stop that router, or give one of the two another virtual router id";
     TrackingWarning, "tracking_warning", Warning, [Tracking, Doubtful],

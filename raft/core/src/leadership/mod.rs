@@ -347,16 +347,16 @@ impl fmt::Display for Reason {
             Self::LeaderFailed => "the leader's renewals have stopped",
             Self::WitnessLeads => "a witness leads, and can't commit an operator's change",
             Self::VotersLackEntries => {
-                "the voters were rolled back to snapshots, and this node has the newest log"
+                "the voters were rolled back to snapshots, and this member has the newest log"
             }
-            Self::WonSpareVote => "this node has won the spare vote",
-            Self::HasNoVote => "this node has no vote, and a voter has caught up",
-            Self::Stopping => "Raft stops on this node",
-            Self::LosesVote => "this node gives up its vote",
-            Self::Stalls => "this node has stalled repeatedly",
+            Self::WonSpareVote => "this member has won the spare vote",
+            Self::HasNoVote => "this member has no vote, and a voter has caught up",
+            Self::Stopping => "Raft stops on this member",
+            Self::LosesVote => "this member gives up its vote",
+            Self::Stalls => "this member has stalled repeatedly",
             Self::LogStalled => "the Raft log is stalled",
             Self::Unreachable => {
-                "running members cannot reach this leader; check that this machine's firewall \
+                "running members cannot reach this leader; check that this host's firewall \
                  accepts their connections"
             }
             Self::HoldsLeases => "another director holds fewer leases, or a witness leads",

@@ -21,7 +21,7 @@ impl State {
 
     pub(super) fn set_spares(&mut self, node: NodeId, addresses: &[String]) -> Outcome {
         if !self.members.contains_key(&node) {
-            return Outcome::Refused(format!("node {node} is not a member"));
+            return Outcome::Refused(format!("id {node} is not a member"));
         }
         self.spare_addresses.insert(node, addresses.to_vec());
         self.spare_addresses.retain(|_, addresses| !addresses.is_empty());
@@ -33,7 +33,7 @@ impl State {
             return Outcome::Refused(why);
         }
         let Some(member) = self.members.get_mut(&node) else {
-            return Outcome::Refused(format!("node {node} is not a member"));
+            return Outcome::Refused(format!("id {node} is not a member"));
         };
         if member.address != address {
             address.clone_into(&mut member.address);

@@ -371,7 +371,7 @@ impl State {
             return Outcome::Refused("the instance was removed in the meantime".to_owned());
         }
         match self.members.get(&node) {
-            None => Outcome::Refused(format!("node {node} is not a member")),
+            None => Outcome::Refused(format!("id {node} is not a member")),
             Some(member) if member.role == Role::Witness => {
                 Outcome::Refused(format!("{} is a witness and cannot hold a VIP", member.name))
             }
@@ -413,7 +413,7 @@ impl State {
         let format = if self.lineage.is_some() { format.max(LINEAGE) } else { format };
         let format = if self.forks.is_some() { format.max(VERDICTS) } else { format };
         let Some(member) = self.members.get_mut(&node) else {
-            return Outcome::Refused(format!("node {node} is not a member"));
+            return Outcome::Refused(format!("id {node} is not a member"));
         };
         if incarnation < member.incarnation
             || (incarnation, format) == (member.incarnation, member.format)

@@ -78,7 +78,7 @@ impl State {
         for (id, other) in self.members.iter().filter(|(id, _)| Some(**id) != replaces) {
             if other.name == *name {
                 return Outcome::Refused(format!(
-                    "{name} is already the name of node {id}; if that node is gone, run \
+                    "{name} is already the name of member {id}; if that member is gone, run \
                      `leasehold member remove {name}` on a member first"
                 ));
             }
@@ -111,7 +111,7 @@ impl State {
 
     pub(super) fn drain(&mut self, node: NodeId, drained: bool) -> Outcome {
         let Some(member) = self.members.get_mut(&node) else {
-            return Outcome::Refused(format!("node {node} is not a member"));
+            return Outcome::Refused(format!("id {node} is not a member"));
         };
         member.drained = drained;
         if drained {
@@ -167,7 +167,7 @@ impl State {
         let others =
             self.members.iter().filter(|(id, member)| **id != node && member.votes).count();
         let Some(member) = self.members.get_mut(&node) else {
-            return Outcome::Refused(format!("node {node} is not a member"));
+            return Outcome::Refused(format!("id {node} is not a member"));
         };
         if !votes && others == 0 {
             return Outcome::Refused(format!("{} is the last voter", member.name));
@@ -181,7 +181,7 @@ impl State {
             return Outcome::Refused("the last voter cannot be removed".to_owned());
         }
         if self.members.remove(&node).is_none() {
-            return Outcome::Refused(format!("node {node} is not a member"));
+            return Outcome::Refused(format!("id {node} is not a member"));
         }
         self.record_removal(node);
         self.drop_tokens_of(node);

@@ -14,12 +14,12 @@ use super::{Command, Note, Outcome, State};
 
 /// The refusal of a command that needs a rehearsal.
 pub const NO_REHEARSAL: &str =
-    "no rehearsal is running; start it with `leasehold migrate NODE=FILE NODE=FILE`";
+    "no rehearsal is running; start it with `leasehold migrate MEMBER=FILE MEMBER=FILE`";
 
 /// The first format with a [`Verification`].
 pub const VERIFIED_SWITCH: u8 = 11;
 
-const SWITCHING: &str = "the switch from keepalived is under way; see `leasehold migrate status`";
+const SWITCHING: &str = "the cutover from keepalived is under way; see `leasehold migrate status`";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Migration {

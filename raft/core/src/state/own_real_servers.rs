@@ -26,7 +26,7 @@ impl State {
 
     pub(super) fn set_own_servers(&mut self, node: NodeId, addresses: &[IpAddr]) -> Outcome {
         if self.role_of(node) != Some(Role::Director) {
-            return Outcome::Refused(format!("node {node} is not a director"));
+            return Outcome::Refused(format!("member {node} is not a director"));
         }
         self.own_real_servers.insert(node, addresses.to_vec());
         self.own_real_servers.retain(|_, addresses| !addresses.is_empty());

@@ -69,8 +69,8 @@ fn a_node_is_never_overwritten() {
     let temp = tempfile::tempdir().unwrap();
     let cluster = found_in(temp.path()).cluster;
     let expected = format!(
-        "{} already holds node ds1 of cluster {cluster}; choose another --data-dir, or remove the \
-         directory to create a new node; to change only the address, run `leasehold member \
+        "{} already holds member ds1 of cluster {cluster}; choose another --data-dir, or remove \
+         the directory to create a new member; to change only the address, run `leasehold member \
          address ds1 HOST:PORT`",
         temp.path().display()
     );
@@ -116,7 +116,7 @@ fn a_node_without_its_settings_is_damaged_not_new() {
 
 #[test]
 fn the_error_for_a_missing_node_names_init_and_join() {
-    let expected = "no node in /nonexistent; run `leasehold init` or `leasehold join` first, or \
+    let expected = "no member in /nonexistent; run `leasehold init` or `leasehold join` first, or \
                     write a cluster file";
     assert_eq!(refusal(Path::new("/nonexistent")), expected);
 }
@@ -167,7 +167,7 @@ fn damage_is_reported_with_its_file_and_line() {
         (
             "node.json",
             Box::new(|text| text.replace("192.0.2.1", "0.0.0.0")),
-            "node.json is damaged: `0.0.0.0:7400` is not a valid node address",
+            "node.json is damaged: `0.0.0.0:7400` is not a valid member address",
         ),
         (
             "node.json",

@@ -170,7 +170,7 @@ async fn a_removed_member_is_refused_even_on_an_open_connection() {
     node.removed.store(7, Ordering::SeqCst);
     let status = renew(channel).await.unwrap_err();
     assert_eq!(status.code(), Code::PermissionDenied);
-    assert!(status.message().contains("node 7 is not a member"), "{status}");
+    assert!(status.message().contains("id 7 is not a member"), "{status}");
 }
 
 #[tokio::test]

@@ -45,7 +45,7 @@ fn an_invalid_join_response_creates_no_node() {
         (&|answer| answer.certificate_pem.clone_from(&right.certificate().pem), "it is for node 1"),
         (&|answer| answer.certificate_pem.clone_from(&wrong.certificate().pem), "not signed by"),
         (&|answer| answer.node = 8, "it is for node 7"),
-        (&|answer| answer.cluster = "../../etc".into(), "cluster id or node id is malformed"),
+        (&|answer| answer.cluster = "../../etc".into(), "cluster id or member id is malformed"),
         (&|answer| answer.role = "king".into(), "unknown role `king`"),
         (&|answer| answer.members = b"{".into(), "bad member list"),
         (&|answer| answer.ca_key_pem = Some(right.key_pem.clone()), "bad CA key: it does not"),

@@ -81,7 +81,7 @@ fn a_damaged_log_is_not_rewritten() {
         fs::write(dir.join(MARKER), IN_USE).unwrap();
         let file = file_of(dir);
         let why = open_or_report(dir).err().unwrap().to_string();
-        assert!(why.contains("damaged") && why.contains("reboot the machine"), "{why}");
+        assert!(why.contains("damaged") && why.contains("reboot the host"), "{why}");
         assert_eq!(file_of(dir), file);
         assert!(!dir.join("raft/log.redb.new").exists());
         assert_eq!(read_marker(dir), IN_USE);
@@ -103,10 +103,7 @@ fn an_outdated_log_is_not_rewritten() {
         fs::write(dir.join(MARKER), IN_USE).unwrap();
         let file = file_of(dir);
         let why = open(dir).err().unwrap().to_string();
-        assert!(
-            why.contains("the log ends at write") && why.contains("reboot the machine"),
-            "{why}"
-        );
+        assert!(why.contains("the log ends at write") && why.contains("reboot the host"), "{why}");
         assert_eq!((file_of(dir), read_marker(dir).as_str()), (file, IN_USE));
     });
 }

@@ -19,7 +19,7 @@ fn edit_files(site: &ListedHosts, old: &str, new: &str) {
 fn leave_and_start(site: &mut ListedHosts, host: usize) -> Result<()> {
     site.cli(host, &["ok-to-stop", "--wait"])?;
     let output = site.cli(host, &["leave"])?;
-    assert!(output.contains("joins as") && !output.contains("close --all"), "{output}");
+    assert!(output.contains("joins as") && !output.contains("remove-fence"), "{output}");
     let daemon = site.daemons[host].take().expect("a daemon");
     assert!(daemon.wait(SOON)?.success());
     let log = daemon.output().join("\n");

@@ -15,7 +15,7 @@ fn the_line_that_token_create_shows_joins_another_host() -> Result<()> {
     let [.., first, further] = &blocks[..] else { panic!("{blocks:?}") };
     let token = site
         .on("ds1", &first.replace("leasehold token", "leasehold wait >/dev/null; leasehold token"));
-    assert!(token.starts_with("ds1 is node 1") && !token.contains("join"), "{token}");
+    assert!(token.starts_with("ds1 is member 1") && !token.contains("join"), "{token}");
     site.on("ds2", &further.replace("TOKEN", token.lines().last().expect("a token")));
 
     site.on("ds3", "ip address add 10.0.0.3/24 dev other");

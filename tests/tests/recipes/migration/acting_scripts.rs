@@ -41,7 +41,7 @@ fn a_switch_that_ends_the_service_is_refused_and_fails_if_it_is_forced() -> Resu
     edit(&site, "/notify_master/d")?;
     assert_refused(site.migrate("switch --ignore-failing-checks"), "--accept notify-stop");
     let error = site.migrate("switch --accept notify-stop").expect_err("a failure").to_string();
-    for part in ["192.168.1.100:80 answered before", "no notify_master", "close --all"] {
+    for part in ["192.168.1.100:80 answered before", "no notify_master", "remove-fence"] {
         assert!(error.contains(part), "{error}");
     }
     let health = site.shell(0, "leasehold health || true")?;

@@ -35,11 +35,11 @@ impl Check {
         match instance.vips().find(|vip| vip.address == address) {
             None => self.error(format!("{address} is not a VIP of this instance"), hint),
             Some(vip) if instance.zoned(vip).zone != 0 => self.error(
-                format!("client_check can't try the link-local address {address}"),
+                format!("client_check can't check the link-local address {address}"),
                 "write a URL with another VIP",
             ),
             Some(_) if config.is_balanced_on_standbys(service) => self.warn(
-                format!("with lvs_sync_daemon, only a witness can try {service}"),
+                format!("with lvs_sync_daemon, only a witness can check {service}"),
                 "a failure is then a warning, and moves nothing",
             ),
             Some(_) => {}

@@ -32,7 +32,7 @@ impl Check {
                 "priority",
                 "the priority of an instance must be 1 to 254",
                 "set 255 only as one director's own priority; instead of 0, omit this \
-                 setting, and each director without its own priority is a spare",
+                 setting, and each director without its own priority comes last",
             );
         }
         for (director, own) in &instance.directors {

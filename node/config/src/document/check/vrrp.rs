@@ -192,7 +192,7 @@ impl Check {
                     check.by_syntax(
                         "set director.NAME.src_ip, or use link-local peers (fe80::/10)",
                         "set unicast_src_ip in each file, and import all files with leasehold \
-                         import NODE=FILE ...",
+                         import MEMBER=FILE ...",
                     ),
                 );
             }

@@ -149,7 +149,7 @@ pub(super) fn tls() -> Settings<TlsCheck> {
         /// The server name to send in the TLS handshake, or true to send the URL's virtual host.
         sni: either(sni_switch, sni_name),
         /// Which certificates to accept. `"any"` accepts all, even expired ones. `"system"`
-        /// requires a currently valid certificate from an authority that this machine trusts. The
+        /// requires a currently valid certificate from an authority that this host trusts. The
         /// certificate must match the server name, or the address if there is no name.
         /// `"/path.pem"` does the same with the authorities in that file.
         trust: trust,

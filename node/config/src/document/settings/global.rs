@@ -28,7 +28,7 @@ pub(super) fn global() -> Settings<Global> {
         garp_interval_us: nonzero(MAX_PACING_US).alias("vrrp_garp_interval"),
         /// The pause between two IPv6 neighbour announcements or probes on one port.
         gna_interval_us: nonzero(MAX_PACING_US).alias("vrrp_gna_interval"),
-        /// Whether a new holder tells waiting TCP clients that their connections have ended.
+        /// Whether a new holder resets waiting TCP clients after a failover.
         tickle: boolean().or("true"),
         /// Binds VIPs without the short lifetime that misleads ntpd and dnsmasq. A killed holder then
         /// keeps the address behind its closed fence. Routed VIPs and directors without BPF ignore it.

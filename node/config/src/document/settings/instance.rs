@@ -28,7 +28,7 @@ pub(super) fn instance() -> Settings<Instance> {
         /// over them. Needs an interface without neighbours, such as `lo` or a dummy interface.
         shared: boolean(),
         /// The priority of directors that have no priority of their own.
-        priority: number(1..=254).or("none: such a director is a spare, below all others"),
+        priority: number(1..=254).or("none: such a director ranks below all others"),
         /// The time between two adverts.
         advert_int_ms: number(10..=255_000).alias("advert_int"),
         /// The authentication of adverts; VRRPv2 only.
@@ -58,8 +58,8 @@ pub(super) fn instance() -> Settings<Instance> {
         dont_track_primary: boolean(),
         /// Routers on the instance's interface that the holder should be able to reach; at most 8.
         track_gateway: set(ip()),
-        /// What the other members try through the VIP: a TCP port of the first VIP, or a URL like an
-        /// endpoint's, with a VIP as its host. If it fails, the instance moves.
+        /// What the other members check through the VIP: a TCP port of the first VIP, or a URL like
+        /// an endpoint's, with a VIP as its host. If it fails, the instance moves.
         client_check: client_check().optional(),
         /// Whether the other members ping the VIPs, and warn if they stop answering.
         client_ping: boolean(),

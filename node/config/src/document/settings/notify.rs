@@ -81,17 +81,17 @@ pub(super) fn alerts() -> Settings<Alerts> {
             .alias("smtp_alert_checker"),
         /// Sends no mail on entering the FAULT state.
         no_email_faults: boolean().alias("no_email_faults"),
-        /// Sends no mail when the cluster's verdict changes.
+        /// Sends no mail when the cluster's health changes.
         no_email_alerts: boolean(),
         /// HTTP or HTTPS URLs. Every state change is sent to each URL as a JSON POST request. A
         /// `user:password@` is sent as basic authorization. `"file:PATH"` reads the URL from a file
         /// on each host.
         webhook: set(super::secret_url()),
-        /// Also sends alerts of the cluster's verdict to each `webhook`.
+        /// Also sends alerts of the cluster's health to each `webhook`.
         webhook_alerts: boolean(),
-        /// Also writes alerts of the cluster's verdict to `notify_fifo`.
+        /// Also writes alerts of the cluster's health to `notify_fifo`.
         fifo_alerts: boolean(),
-        /// Runs on one director for each alert of the cluster's verdict.
+        /// Runs on one director for each alert of the cluster's health.
         alert_script: script().optional(),
         /// The URL of a Slack incoming webhook that gets alerts, or `"file:PATH"`.
         slack: super::secret_url().optional(),

@@ -44,7 +44,7 @@ const ROOT: &[Row] = &[
     (
         "bfd_instance",
         Supported,
-        "BIRD or FRR runs the session: see [routing](routing.md#tracking-a-bfd-session)",
+        "BIRD or FRR runs the session: see [BGP](../recipes/bgp.md#tracking-a-bfd-session)",
     ),
     ("static_ipaddress", NotYet, "add the addresses to the system's network configuration"),
     ("static_routes", NotYet, "add the routes to the system's network configuration"),
@@ -98,7 +98,7 @@ const SSL: &[Row] = &[
 ];
 
 const IDENTITY_AND_SCRIPTS: &[Row] = &[
-    ("router_id", Supported, "the node's display name, kept per director"),
+    ("router_id", Supported, "the member's display name, kept per director"),
     ("vrrp_mcast_group4", Supported, "the multicast group of IPv4 adverts"),
     ("vrrp_version", Supported, "2 or 3; the default for instances"),
     (
@@ -326,7 +326,7 @@ const DAEMON_SETTINGS: &[Row] = &[
     (
         "reload_check_config reload_time_file reload_repeat reload_file",
         NotApplicable,
-        "`leasehold apply` validates the configuration first, and changes every node in one step",
+        "`leasehold apply` validates the configuration first, and changes every member in one step",
     ),
     ("include_check", NotApplicable, "a missing or unreadable include file is always an error"),
     (

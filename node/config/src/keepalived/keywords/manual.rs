@@ -1,4 +1,4 @@
-//! Generates `docs/keepalived.md` from the keyword table.
+//! Generates `docs/reference/keepalived.md` from the keyword table.
 
 use std::fmt::Write;
 
@@ -11,7 +11,7 @@ const HEAD: &str = "\
 
 This page lists every keyword of keepalived.conf, and what Leasehold does with it.
 
-- [Migrating from keepalived](migrating.md) has the steps of a migration, and the way back.
+- [Migrating from keepalived](../guides/migrating.md) has the steps of a migration, and the way back.
 - [Import and export](importing.md) says how files are merged, and how includes and scripts work.
 ";
 

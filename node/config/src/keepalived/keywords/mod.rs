@@ -1,5 +1,5 @@
 //! The table of all keepalived keywords and whether Leasehold supports each. The warnings of an
-//! import and `docs/keepalived.md` are generated from it.
+//! import and `docs/reference/keepalived.md` are generated from it.
 
 mod global;
 mod lvs;

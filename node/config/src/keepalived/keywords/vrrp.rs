@@ -192,8 +192,11 @@ const AUTHENTICATION: &[Row] = &[
     ("auth_pass", Supported, "only the first 8 bytes are used"),
 ];
 
-const AUTH_HMAC: &[Row] =
-    &[("key active_key time_window anti_replay mode", Supported, "must be the same on every node")];
+const AUTH_HMAC: &[Row] = &[(
+    "key active_key time_window anti_replay mode",
+    Supported,
+    "must be the same on every member",
+)];
 
 const VIRTUAL_ADDRESS: &[Row] = &[
     ("brd dev label scope", Supported, "as in `ip address add`"),

@@ -39,13 +39,13 @@ pub(super) fn without_own_addresses(
     let written = members.iter().flat_map(|member| &member.places);
     let mut written = written.filter(|(path, _)| path.iter().any(|step| step == "bindto"));
     let at = written.next().map_or(members[0].at, |(_, at)| *at);
-    let message = "bindto differs between the nodes, and is ignored: the routing table chooses \
+    let message = "bindto differs between the members, and is ignored: the routing table chooses \
                    the source address of checks";
     report.warn(
         at,
         message,
         "instead of bindto, use bind_if, or fwmark with a routing rule; their values can be the \
-         same on every node",
+         same on every member",
     );
     values
 }

@@ -15,7 +15,7 @@ impl Merge<'_> {
         self.report.warn(
             *at,
             format!("vrrp_instance {name} is not in the file of {node}, so {node} never holds it"),
-            &format!("to make {node} a spare instead, remove its never_holds"),
+            &format!("to make {node} the last resort instead, remove its never_holds"),
         );
         if let Some(instance) = self.config.instances.get_mut(name) {
             instance.directors.entry(node.to_owned()).or_default().never_holds = true;
@@ -40,7 +40,7 @@ impl Merge<'_> {
                 self.report.warn(
                     at,
                     message,
-                    "import one file per node: leasehold import NODE=FILE ...",
+                    "import one file per member: leasehold import MEMBER=FILE ...",
                 );
             }
             instance.priority = Some(priority.min(254));
@@ -77,7 +77,7 @@ impl Merge<'_> {
                 && router.is_master()
             {
                 let message = "nopreempt is ignored with state MASTER, as in keepalived";
-                self.report.warn(at, message, "set state BACKUP on every node");
+                self.report.warn(at, message, "set state BACKUP on every member");
             }
             if let Some(at) = router.nopreempt
                 && router.priority() == OWNER
@@ -112,7 +112,7 @@ impl Merge<'_> {
                     "{name} has different preemption settings at {first}; Leasehold uses those \
                      and ignores these"
                 ),
-                "Leasehold takes the preemption settings from the node with the highest priority",
+                "Leasehold takes the preemption settings from the member with the highest priority",
             );
         }
     }
@@ -126,11 +126,12 @@ impl Merge<'_> {
                 && let Some(source) = &router.source
             {
                 let message = format!(
-                    "the source address {} is ignored: it belongs to one node, but this file is \
-                     imported for all nodes",
+                    "the source address {} is ignored: it belongs to one member, but this file is \
+                     imported for all members",
                     source.value
                 );
-                let hint = "to keep it, import one file per node: leasehold import NODE=FILE ...";
+                let hint =
+                    "to keep it, import one file per member: leasehold import MEMBER=FILE ...";
                 self.report.warn(source.at, message, hint);
             }
             for peer in router.peers.iter().chain(&router.source).filter(|_| unicast) {

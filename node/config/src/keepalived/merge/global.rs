@@ -62,11 +62,11 @@ impl Merge<'_> {
                 None => self.report.warn(
                     id.at,
                     format!(
-                        "router_id {} is ignored: it names one node, but this file is imported \
-                         for all nodes",
+                        "router_id {} is ignored: it names one member, but this file is imported \
+                         for all members",
                         id.value
                     ),
-                    "to keep it, import one file per node: leasehold import NODE=FILE ...",
+                    "to keep it, import one file per member: leasehold import MEMBER=FILE ...",
                 ),
             }
         }

@@ -122,7 +122,7 @@ impl Merge<'_> {
             self.report.error(
                 at(other),
                 message,
-                "use the same authentication on every node, or none",
+                "use the same authentication on every member, or none",
             );
         }
         if first.settings.value.adverts.auth_hmac != other.settings.value.adverts.auth_hmac {
@@ -134,7 +134,7 @@ impl Merge<'_> {
                 first.name,
                 self.report.place(at(first))
             );
-            self.report.error(at(other), message, "use the same keys and mode on every node");
+            self.report.error(at(other), message, "use the same keys and mode on every member");
         }
         self.compare_settings(first, other);
         let lists = |router: &Router| [router.addresses.clone(), router.excluded.clone()];
@@ -161,7 +161,7 @@ impl Merge<'_> {
             self.report.error(
                 at(other),
                 message,
-                "use unicast on all nodes, or multicast on all nodes",
+                "use unicast on all members, or multicast on all members",
             );
         }
     }
@@ -191,7 +191,8 @@ impl Merge<'_> {
                     self.report.error(
                         *at,
                         message,
-                        "interfaces may have other names, but must carry the same VIPs on every node",
+                        "interfaces may have other names, but must carry the same VIPs on every \
+                         member",
                     );
                 }
                 Some((own, first_at)) if own != vip => {
@@ -212,7 +213,7 @@ impl Merge<'_> {
         self.report.error(
             at,
             format!("{} is missing in vrrp_instance {} at {place}", vip.address, other.name),
-            &format!("use the same {word} on every node"),
+            &format!("use the same {word} on every member"),
         );
     }
 

@@ -31,7 +31,7 @@ use crate::keepalived::{Includes, keywords};
 /// Each file with the name of its director; `None` for a single file that applies to all.
 type Files<'a> = [(Option<&'a str>, NodeFile)];
 
-const SAME: &str = "make it the same on every node";
+const SAME: &str = "make it the same on every member";
 
 /// The TOML keys on which the files must agree. If these differed, nodes could miss each other's
 /// adverts, traffic could be misdirected, or a node's scripts could gain privileges.

@@ -38,7 +38,7 @@ impl Merge<'_> {
         for copy in copies.filter(|copy| unheld.remove(copy.name.as_str())) {
             let message =
                 format!("no file has all instances of {}, so no director could hold it", copy.name);
-            self.report.error(copy.at, message, "group only the instances that the nodes share");
+            self.report.error(copy.at, message, "group only the instances that the members share");
         }
     }
 

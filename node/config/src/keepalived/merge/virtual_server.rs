@@ -204,9 +204,9 @@ impl Merge<'_> {
         let place = self.report.place(other.at);
         let service = &other.value.service;
         let message = format!("{} is missing in virtual_server {service} at {place}", real.address);
-        let hint = "list the same real servers on every node; but if each director is to use only \
-                    its own, as with two database masters, drop the virtual server and track the \
-                    service";
+        let hint = "list the same real servers on every member; but if each director is to use \
+                    only its own, as with two database masters, drop the virtual server and track \
+                    the service";
         self.report.error(at, message, hint);
     }
 }

@@ -282,21 +282,21 @@ impl Expander<'_> {
         let Some(id) = self.id else {
             self.report.error(
                 line[0].at,
-                format!("`@{word}` depends on the node name, but no node name was given"),
-                &format!("name the node: leasehold import {wanted}=FILE ..."),
+                format!("`@{word}` depends on the member name, but no member name was given"),
+                &format!("name the member: leasehold import {wanted}=FILE ..."),
             );
             return None;
         };
         if !self.nodes.contains(wanted) {
-            let counts = if negative { "applies to every node" } else { "applies to no node" };
+            let counts = if negative { "applies to every member" } else { "applies to no member" };
             let nodes: Vec<&str> = self.nodes.iter().copied().collect();
             self.report.warn(
                 line[0].at,
                 format!(
-                    "`@{word}` does not name any of the imported nodes ({}): the line {counts}",
+                    "`@{word}` does not name any of the imported members ({}): the line {counts}",
                     nodes.join(", ")
                 ),
-                &format!("correct the name, or import that node too: {wanted}=FILE"),
+                &format!("correct the name, or import that member too: {wanted}=FILE"),
             );
         }
         ((id == wanted) != negative).then(|| line[end..].to_vec())
@@ -350,15 +350,19 @@ impl Expander<'_> {
             "_INSTANCE" => Some(self.id.map_or_else(
                 || {
                     let message =
-                        "${_INSTANCE} depends on the node name, but no node name was given";
-                    self.report.error(at, message, "name the node: leasehold import NODE=FILE ...");
+                        "${_INSTANCE} depends on the member name, but no member name was given";
+                    self.report.error(
+                        at,
+                        message,
+                        "name the member: leasehold import MEMBER=FILE ...",
+                    );
                     Vec::new()
                 },
                 |id| chars(id, at),
             )),
             "_RANDOM" | "_ENV" => {
                 let message = format!(
-                    "${{{name}}} is not supported, because its value differs between machines"
+                    "${{{name}}} is not supported, because its value differs between hosts"
                 );
                 self.report.error(at, message, "replace it with a fixed value");
                 Some(Vec::new())

@@ -100,7 +100,8 @@ impl Writer<'_> {
         let priority = match instance.priority_of(self.director) {
             0 => {
                 let director = self.director;
-                let why = "keepalived has no spare directors, so the export uses priority 1";
+                let why =
+                    "keepalived needs a priority for each director, so the export uses priority 1";
                 self.at_named("director", director, |writer| writer.leave_out("priority", why));
                 SPARE
             }

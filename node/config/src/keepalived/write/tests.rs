@@ -95,8 +95,8 @@ fn omitted_settings_are_reported_with_their_path() {
     let reported: Vec<String> =
         written(TWO, "ds3").left_out.iter().map(ToString::to_string).collect();
     let expected = [
-        "instance.VI_1.director.ds3.priority: keepalived has no spare directors, so the export \
-         uses priority 1",
+        "instance.VI_1.director.ds3.priority: keepalived needs a priority for each director, so \
+         the export uses priority 1",
         "virtual_server 10.0.0.1:80, real_server 10.0.0.9:80, check.0.rise: keepalived always \
          marks a real server up after one successful check",
     ];

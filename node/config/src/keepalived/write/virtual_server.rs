@@ -46,7 +46,7 @@ impl Writer<'_> {
         if server.instance.is_some() {
             self.leave_out(
                 "instance",
-                "keepalived serves a virtual server on every node, not only on the holder of \
+                "keepalived serves a virtual server on every member, not only on the holder of \
                  the VIP",
             );
         }

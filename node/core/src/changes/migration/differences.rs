@@ -19,8 +19,8 @@ pub(super) fn differences(state: &State, inspections: &Inspections) -> Vec<Strin
     }
     if state.common_format() < VERIFIED_SWITCH {
         lines.push(
-            "a member runs an earlier version, so the switch would neither check its result nor mask \
-             keepalived; upgrade that member first"
+            "a member runs an earlier version, so the cutover would neither check its result nor \
+             mask keepalived; upgrade that member first"
                 .to_owned(),
         );
     }
@@ -33,7 +33,7 @@ pub(super) fn differences(state: &State, inspections: &Inspections) -> Vec<Strin
                 && has_master_script(unit, &name)
         }) {
             lines.push(format!(
-                "the switch runs notify_master again on {name}, which is master already; if the \
+                "the cutover runs notify_master again on {name}, which is master already; if the \
                  script restarts or resynchronises the service, clients notice that"
             ));
         }

@@ -50,6 +50,6 @@ impl ObjectionKind {
 impl fmt::Display for Objection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { kind, reason, remedy } = self;
-        write!(f, "{reason}; {remedy} (to switch regardless: --accept {kind})")
+        write!(f, "{reason}; {remedy} (to cut over regardless: --accept {kind})")
     }
 }

@@ -134,7 +134,7 @@ fn master(state: &State, unit: &Unit<'_>, all: &Inspections) -> Result<Option<No
         let answer = |(_, vip): &(_, IpAddr)| Some((*vip, own.answers.get(vip)?.first()?));
         if let Some((vip, mac)) = vips.iter().find_map(answer) {
             return Err(format!(
-                "{mac}, which is no director, answers for {vip}; make that machine a director, or \
+                "{mac}, which is no director, answers for {vip}; make that host a director, or \
                  remove the address there"
             ));
         }

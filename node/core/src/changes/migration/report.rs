@@ -13,10 +13,11 @@ use crate::lease::report::OWN_ADDRESSES_MAX;
 use crate::observability::cluster_health::Collector;
 use crate::placement::Director;
 
-pub const WAY_BACK: &str = "to go back, run `systemctl disable --now leasehold` and `leasehold close \
-    --all` on every director, and only then `systemctl enable --now keepalived`";
+pub const WAY_BACK: &str = "to go back, run `systemctl disable --now leasehold` and \
+    `leasehold remove-fence` on every director, and only then `systemctl enable --now keepalived`";
 
-/// Begins the only [`condition`] of a cluster that no longer rehearses.
+/// Begins the only [`condition`] of a cluster that no longer rehearses. Version 0.5.0 matches
+/// these words.
 pub const SWITCH_FAILED: &str = "the switch from keepalived failed its check";
 
 /// The subject of the [`condition`] after such a switch.
@@ -123,7 +124,7 @@ impl Report {
         }
         let failing = self.failing_checks.first().filter(|_| !ignores_failing_checks);
         let failing = failing.map(|why| {
-            format!("{why}; if keepalived finds the same, switch with --ignore-failing-checks")
+            format!("{why}; if keepalived finds the same, cut over with --ignore-failing-checks")
         });
         let pending = self.pending_checks.first().map(|why| format!("{why}; wait for that"));
         let objection = self.objections.iter().find(|own| !accepted.contains(&own.kind));
@@ -145,9 +146,9 @@ impl Report {
                 "this is a rehearsal: the directors run the checks, and leave the VIPs to keepalived"
                     .to_owned()
             }
-            Phase::Switch => format!("the switch waits for keepalived to stop on {waiting}"),
+            Phase::Switch => format!("the cutover waits for keepalived to stop on {waiting}"),
             Phase::Restore => {
-                format!("the switch was given up, and keepalived has yet to start on {waiting}")
+                format!("the cutover was given up, and keepalived has yet to start on {waiting}")
             }
             Phase::Takeover => format!("Leasehold is taking over on {waiting}"),
             Phase::Done => "Leasehold has taken over from keepalived".to_owned(),

@@ -145,7 +145,7 @@ fn failure(state: &State, node: NodeId, seen: &Observation) -> Option<String> {
         "no check fails, so the service has probably ended with keepalived".to_owned()
     };
     Some(format!(
-        "TCP {} answered before the switch and no longer does: on {name}, {cause:.600}",
+        "TCP {} answered before the cutover and no longer does: on {name}, {cause:.600}",
         ports.join(", ")
     ))
 }

@@ -146,7 +146,7 @@ impl Transition<'_> {
                 report.conditions.add(
                     name,
                     Code::TrackingFault,
-                    "not tried, and presumably the same",
+                    "not validated, and presumably the same",
                 );
             }
         }

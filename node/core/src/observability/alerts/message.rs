@@ -59,7 +59,7 @@ impl Message {
         let mut paragraphs = Vec::from_iter(later.last().map(|latest| {
             let at = utc(latest.unix_ms);
             let verdict = latest.verdict.keyword();
-            format!("This message is late. At {at} the verdict was {verdict}.")
+            format!("This message is late. At {at} the health was {verdict}.")
         }));
         if is_own_view {
             paragraphs.push(format!("This is only the view of {node}, which has no quorum."));

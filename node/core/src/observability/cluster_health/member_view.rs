@@ -125,7 +125,7 @@ impl MemberView<'_> {
     fn isolation(&self, has_findings: bool) -> Option<Condition> {
         let presence = self.presence;
         if self.is_removed {
-            let why = "this node was removed from the cluster, and shows its last known state";
+            let why = "this member was removed from the cluster, and shows its last known state";
             return Some(Condition::new(Code::Removed, why));
         }
         if let Some(lost) = &presence.no_quorum {
@@ -141,7 +141,7 @@ impl MemberView<'_> {
         }
         if !is_member || self.is_unreached {
             let at = &self.address;
-            let why = format!("the leader can't reach this node at {at}, so it gets no VIP");
+            let why = format!("the leader can't reach this member at {at}, so it gets no VIP");
             return Some(Condition::new(Code::NotReached, why));
         }
         // `no_quorum` follows only after an election would have ended.
@@ -153,7 +153,7 @@ impl MemberView<'_> {
             let lapsed = Condition::new(Code::LeaderSilent, why).with_severity(Severity::Down);
             return Some(lapsed.with_remedy("check its network, and ask another member"));
         }
-        let why = "the other members' conditions are unknown: the leader is being elected, is slow \
+        let why = "the other members' problems are unknown: the leader is being elected, is slow \
                    or runs an older version";
         (!has_findings).then(|| Condition::new(Code::LeaderSilent, why))
     }

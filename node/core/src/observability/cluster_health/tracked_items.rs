@@ -1,5 +1,5 @@
 //! Tells a broken service from a check that marks a role, such as a database's primary, by comparing
-//! the directors' results. docs/conditions.md has the rules.
+//! the directors' results. docs/reference/problems.md has the rules.
 
 use leasehold_model::{
     Code, Condition, Config, ItemKind, ItemResult, Notify, Severity, TrackedItem, Tracking,

@@ -217,7 +217,7 @@ fn describe_act(author: &str, act: &OperatorAction) -> String {
             format!("{author} made this side the winner of the fork {fork}")
         }
         OperatorAction::SwitchFromKeepalived => {
-            format!("{author} armed the switch from keepalived")
+            format!("{author} started the cutover from keepalived")
         }
         OperatorAction::AutoQuorum => format!("{author} made the quorum automatic"),
         OperatorAction::Quorum { dynamic: true } => format!("{author} made the quorum dynamic"),

@@ -110,7 +110,8 @@ struct Writer<'a> {
 impl Writer<'_> {
     fn name(&self, node: NodeId) -> String {
         let known = Director::find(self.board.directors, node);
-        known.map_or_else(|| format!("node {node} (removed)"), |director| director.name.to_owned())
+        known
+            .map_or_else(|| format!("member {node} (removed)"), |director| director.name.to_owned())
     }
 
     fn holding(&self) -> Holding {

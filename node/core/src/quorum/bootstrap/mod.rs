@@ -82,7 +82,7 @@ impl Bootstrap {
             return Step::Wait(obstacles.join("; "));
         }
         match members.first().filter(|founder| founder.name != own) {
-            Some(founder) => Step::Wait(format!("{} has not founded it yet", founder.name)),
+            Some(founder) => Step::Wait(format!("{} has not created it yet", founder.name)),
             None if previous.as_ref() == Some(&round) => Step::Found,
             None => {
                 self.all_empty = Some(round);

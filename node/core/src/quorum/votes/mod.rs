@@ -1,5 +1,5 @@
 //! Decides which members vote. With a fixed quorum, those that the operator chose. With a dynamic
-//! quorum, fewer of them at times: see docs/quorum.md.
+//! quorum, fewer of them at times: see docs/guides/failover.md.
 //!
 //! Votes move by ordinary changes of the [membership](crate::quorum::membership), so these rules affect only
 //! availability. Two voters are avoided, because the failure of either would cost the quorum.
@@ -13,7 +13,7 @@ use leasehold_raft_core::state::{FAULT_TOLERANT, State};
 
 /// What an operator accepts with a dynamic quorum of three or more members.
 pub const PRICE_OF_DYNAMIC: &str = "with a dynamic quorum, clean stops can leave a single vote: a \
-    majority of the machines then serves nothing without that director, and a change may be on its \
+    majority of the hosts then serves nothing without that director, and a change may be on its \
     disk alone";
 
 /// The members that should vote, and the spare of a pair that should be armed. `absent`

@@ -71,7 +71,7 @@ impl ControlService {
         let outlook = self
             .view
             .compute_failover_preview()
-            .ok_or_else(|| Status::unavailable("this node is not the leader"))?;
+            .ok_or_else(|| Status::unavailable("this member is not the leader"))?;
         let json = serde_json::to_string(&outlook).map_err(internal)?;
         Ok(Response::new(OutlookResponse { json }))
     }

@@ -94,7 +94,7 @@ pub(super) async fn wait_for_state<T>(
         find(&state)
     };
     match tokio::time::timeout(COMPLETION_TIMEOUT, found).await {
-        Ok(found) => found.ok_or_else(|| Status::unavailable("this node is stopping")),
+        Ok(found) => found.ok_or_else(|| Status::unavailable("this member is stopping")),
         Err(_) => Err(Status::deadline_exceeded(format!(
             "{}; `leasehold explain` shows the reason",
             otherwise()

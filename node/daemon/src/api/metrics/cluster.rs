@@ -16,14 +16,14 @@ pub(super) fn write(out: &mut Exposition, sources: &Sources, presence: &Presence
     let state = &presence.state;
     out.gauge(
         "leasehold_quorum",
-        "0 if this node has been without a leader for longer than an election takes.",
+        "0 if this member has been without a leader for longer than an election takes.",
         presence.no_quorum.is_none(),
     );
     let members =
         || state.members.iter().map(|(id, member)| ([("member", &*member.name)], *id, member));
     out.gauges(
         "leasehold_member_up",
-        "Whether the member is reachable. Absent while this node does not know.",
+        "Whether the member is reachable. Absent while this member does not know.",
         members().filter_map(|(labels, id, member)| Some((labels, presence.is_up(id, member)?))),
     );
     out.gauges(
@@ -38,7 +38,7 @@ pub(super) fn write(out: &mut Exposition, sources: &Sources, presence: &Presence
         .collect();
     out.gauges(
         "leasehold_path_up",
-        "Whether this node's renewals reach the voter over this path.",
+        "Whether this member's renewals reach the voter over this path.",
         paths.iter().map(|(voter, path, up)| ([("voter", &**voter), ("path", &**path)], *up)),
     );
     out.gauge(
@@ -60,10 +60,10 @@ fn raft(out: &mut Exposition, raft: &RaftNode, store: &Path) {
     let leads = raft.leadership().borrow().is_leader && has_leader;
     out.gauge(
         "leasehold_raft_has_leader",
-        "Whether this node is in contact with a leader.",
+        "Whether this member is in contact with a leader.",
         has_leader,
     );
-    out.gauge("leasehold_raft_is_leader", "Whether this node is the Raft leader.", leads);
+    out.gauge("leasehold_raft_is_leader", "Whether this member is the Raft leader.", leads);
     out.gauge("leasehold_raft_term", "The current Raft term.", status.term);
     out.gauge(
         "leasehold_raft_voters",
@@ -78,7 +78,11 @@ fn raft(out: &mut Exposition, raft: &RaftNode, store: &Path) {
         "The last log index known to be committed.",
         committed,
     );
-    out.gauge("leasehold_raft_applied_index", "The last log index applied on this node.", applied);
+    out.gauge(
+        "leasehold_raft_applied_index",
+        "The last log index applied on this member.",
+        applied,
+    );
     let entries = last.saturating_sub(snapshot);
     out.gauge("leasehold_raft_log_entries", "Log entries since the last snapshot.", entries);
     let files = std::fs::read_dir(store).into_iter().flatten().flatten();

@@ -9,7 +9,7 @@ use super::exposition::Exposition;
 pub(super) fn write(out: &mut Exposition, health: &ClusterHealth, has_findings: bool) {
     out.gauge(
         "leasehold_health",
-        "The cluster's verdict: 0 ok, 1 degraded, 2 down.",
+        "The cluster's health: 0 ok, 1 degraded, 2 down.",
         u64::from(health.verdict.number()),
     );
     out.gauges(
@@ -24,7 +24,8 @@ pub(super) fn write(out: &mut Exposition, health: &ClusterHealth, has_findings: 
     };
     out.gauges(
         "leasehold_condition",
-        "The verdict that the conditions with this code alone would give: 0, 1 or 2. Absent if unknown.",
+        "The health that the problems with this code alone would give: 0, 1 or 2. Absent if \
+         unknown.",
         Code::ALL.iter().filter_map(|code| Some(([("code", code.name())], verdict(*code)?))),
     );
 }

@@ -47,12 +47,12 @@ pub(super) fn write(out: &mut Exposition, view: &View, presence: &Presence, vrrp
         || instances.iter().map(|&(name, group, _, lease)| ([(LABEL, name)], group, lease));
     out.gauges(
         "leasehold_instance_held",
-        "Whether this node holds the instance's VIPs.",
+        "Whether this member holds the instance's VIPs.",
         leases().map(|(labels, group, lease)| (labels, !left(group, lease).is_zero())),
     );
     out.gauges(
         "leasehold_lease_remaining_seconds",
-        "Time until this node's lease ends unless it is renewed; 0 if it has no lease.",
+        "Time until this member's lease ends unless it is renewed; 0 if it has no lease.",
         leases().map(|(labels, group, lease)| (labels, left(group, lease))),
     );
     out.gauges(
@@ -71,7 +71,7 @@ pub(super) fn write(out: &mut Exposition, view: &View, presence: &Presence, vrrp
     );
     out.gauges(
         "leasehold_instance_priority",
-        "This node's priority after tracking.",
+        "This member's priority after tracking.",
         instances.iter().map(|&(name, _, instance, _)| {
             let delta = deltas.get(name).copied().unwrap_or(0);
             ([(LABEL, name)], u64::from(effective(instance.priority_of(&view.name), delta)))
@@ -84,7 +84,7 @@ pub(super) fn write(out: &mut Exposition, view: &View, presence: &Presence, vrrp
 pub(super) fn outages(out: &mut Exposition, presence: &Presence, running: &BTreeMap<&str, Outage>) {
     out.gauges(
         "leasehold_instance_outage_seconds",
-        "How long the instance has been down, as far as this node knows; 0 while it is served.",
+        "How long the instance has been down, as far as this member knows; 0 while it is served.",
         presence.state.config.instances.keys().map(|name| {
             let ms = running.get(name.as_str()).map_or(0, |outage| outage.ms);
             ([(LABEL, name.as_str())], Duration::from_millis(ms))

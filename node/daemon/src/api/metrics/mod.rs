@@ -67,7 +67,7 @@ impl Sources {
             [("cluster_id", identity.cluster()), ("member", &view.name), ("version", version)];
         out.gauges(
             "leasehold_node_info",
-            "This node's cluster, name and version.",
+            "This member's cluster, name and version.",
             [(labels, true)],
         );
         let is_full = view.own_report.borrow().full_disk().is_some();
@@ -81,7 +81,7 @@ impl Sources {
         let ends = identity.expiry();
         out.gauges(
             "leasehold_certificate_expiry_timestamp_seconds",
-            "When this node's certificate and the CA certificate expire.",
+            "When this member's certificate and the CA certificate expire.",
             [("node", ends.node), ("ca", ends.ca)].map(|(which, end)| {
                 ([("certificate", which)], end.duration_since(UNIX_EPOCH).unwrap_or_default())
             }),
@@ -115,7 +115,7 @@ impl Sources {
         });
         out.counters(
             "leasehold_fence_dropped_packets_total",
-            "Packets of VIPs that the fence dropped because this node had no lease.",
+            "Packets of VIPs that the fence dropped because this member had no lease.",
             samples.into_iter().flatten(),
         );
     }

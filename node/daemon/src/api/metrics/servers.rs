@@ -48,7 +48,7 @@ pub(super) fn write(out: &mut Exposition, view: &View, state: &State) {
     let servers: Vec<_> = servers.map(|server| (server.name(), server)).collect();
     out.gauges(
         "leasehold_virtual_server_quorum",
-        "Whether enough real servers pass this node's checks. Absent without results.",
+        "Whether enough real servers pass this member's checks. Absent without results.",
         servers.iter().filter_map(|(name, server)| {
             Some(([("virtual_server", &**name)], checks.quorum(server)?))
         }),
@@ -60,7 +60,7 @@ pub(super) fn write(out: &mut Exposition, view: &View, state: &State) {
     let is_open = |name: &str| groups.get(name).is_some_and(|group| open.contains_key(group));
     out.gauges(
         "leasehold_virtual_server_held",
-        "Whether this node serves the virtual server, so that its checks decide for clients.",
+        "Whether this member serves the virtual server, so that its checks decide for clients.",
         servers.iter().map(|(name, server)| {
             let mut instances = homes.of_server(server).into_iter().filter_map(|(_, name)| name);
             ([("virtual_server", &**name)], instances.any(is_open))
@@ -87,7 +87,8 @@ pub(super) fn write(out: &mut Exposition, view: &View, state: &State) {
 fn real_servers(out: &mut Exposition, reals: &[Real<'_>], has_traffic: bool) {
     out.gauges(
         "leasehold_real_server_up",
-        "Whether the real server passes this node's checks and is not disabled. Absent without a result.",
+        "Whether the real server passes this member's checks and is not disabled. Absent without a \
+         result.",
         reals.iter().filter_map(|real| Some((real.labels(), real.effective?.state.is_up()))),
     );
     out.gauges(

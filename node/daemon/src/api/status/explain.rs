@@ -17,8 +17,8 @@ impl View {
             return Err(no_instance(&state, instance));
         };
         let explanation = self.governor.explain(group).await;
-        let explanation =
-            explanation.ok_or_else(|| Status::unavailable("this node is no longer the leader"))?;
+        let explanation = explanation
+            .ok_or_else(|| Status::unavailable("this member is no longer the leader"))?;
         let disagreements = self.disagreements(&state, group);
         let fork = self.contested_fork(&state);
         let encoded = serde_json::to_value(&explanation).and_then(|mut json| {

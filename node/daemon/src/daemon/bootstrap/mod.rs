@@ -55,7 +55,7 @@ pub(super) async fn run(
         }
         let round = async {
             let Some(host) = host? else {
-                bail!("this machine has none of the addresses in {}", path.display());
+                bail!("this host has none of the addresses in {}", path.display());
             };
             founding.run_round(data_dir, &host, fence).await
         };
@@ -90,7 +90,7 @@ impl Host {
         if let Some(other) = here.next() {
             let first = &own.name;
             let second = &other.name;
-            bail!("{shown}: both {first} and {second} are on this machine; choose with --name");
+            bail!("{shown}: both {first} and {second} are on this host; choose with --name");
         }
         own_address::check_reachable(&own.address)?;
         require_rights(own.role)?;
@@ -192,7 +192,7 @@ impl Founding {
                 server.set_joining();
                 let timing = timing::initial(host.file.first_timing());
                 let cluster = found(data_dir, &own.name, own.address.as_str(), timing)?.cluster;
-                tracing::info!(cluster, "every listed host is empty; founded the cluster");
+                tracing::info!(cluster, "every listed host is empty; created the cluster");
                 Ok(())
             }
             Step::Join(directors) => {

@@ -52,7 +52,7 @@ async fn try_target(
     }
     let owners = if added.is_empty() { Ok(Owners::new()) } else { provider.owners().await };
     if let Err(why) = &owners {
-        warnings.push(format!("can't tell if another machine has {}: {why}", added.join(", ")));
+        warnings.push(format!("can't tell if another host has {}: {why}", added.join(", ")));
     }
     Ok((owners.into_iter().flatten().filter(|(name, _)| added.contains(name)).collect(), warnings))
 }

@@ -49,7 +49,7 @@ pub(super) async fn probe(
             let address = &member.address;
             found
                 .warnings
-                .insert(format!("cannot resolve {address}, so the route to it was not tried"));
+                .insert(format!("cannot resolve {address}, so the route to it was not validated"));
         }
         at.retain(|address| targets.contains(address) && !address.is_loopback());
         routes.check(&change, &member.name, &at, found);

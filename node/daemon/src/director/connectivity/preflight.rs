@@ -49,7 +49,7 @@ pub(crate) async fn probe(
     asked.extend(gateways.all().map(|(interface, address)| (interface.to_owned(), address)));
     asked.retain(|(name, _)| links.get(name).is_some_and(|link| link.up && link.carries_hellos()));
     let silent = silent_among(asked, pace).await?.unwrap_or_else(|| {
-        let why = "garp_interval_us or gna_interval_us left no time to try the gateways; check \
+        let why = "garp_interval_us or gna_interval_us left no time to check the gateways; check \
                    `leasehold status` after the change";
         found.warnings.insert(why.to_owned());
         Neighbours::new()

@@ -241,13 +241,13 @@ async fn finish(
         match outcome {
             Ok(()) => tracing::info!(
                 member = %peer,
-                "notified a member that this node's daemon is dead"
+                "notified another member that this member's daemon is dead"
             ),
             Err(error) => {
                 tracing::warn!(
                     member = %peer,
                     %error,
-                    "could not notify a member that this node's daemon is dead"
+                    "could not notify another member that this member's daemon is dead"
                 );
             }
         }

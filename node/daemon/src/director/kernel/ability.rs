@@ -199,9 +199,9 @@ impl KernelThread {
         };
         for address in vips.iter().filter(|vip| !self.ability.own_vips.contains(vip)) {
             tracing::error!(
-                "{address} is both a VIP and this machine's own address, so its traffic is \
+                "{address} is both a VIP and this host's own address, so its traffic is \
                  blocked here while another director holds the VIP; remove the address from the \
-                 configuration or from this machine"
+                 configuration or from this host"
             );
         }
         self.ability.own_vips = vips.iter().copied().collect();

@@ -62,7 +62,7 @@ pub(crate) fn check(timing: &Timing) -> anyhow::Result<()> {
     }
     tracing::warn!(
         "fencing by address lifetime is weaker than the BPF fence: if this daemon freezes or this \
-         machine is suspended, two directors may serve the same VIP until the address expires; \
+         host is suspended, two directors may serve the same VIP until the address expires; \
          use a kernel with BPF if possible"
     );
     Ok(())

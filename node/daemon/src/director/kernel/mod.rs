@@ -112,7 +112,7 @@ pub(crate) async fn run(inputs: Inputs) {
     if let Err(error) = thread.leave_in_transit().await {
         tracing::warn!(
             %error,
-            "the VIPs stay blocked here; run `leasehold close --all` to unblock them"
+            "the VIPs stay blocked here; run `leasehold remove-fence` to unblock them"
         );
     }
 }

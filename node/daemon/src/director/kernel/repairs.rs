@@ -91,8 +91,6 @@ pub(super) fn report_vip_repairs(report: &Report, before: &BTreeSet<Zoned>, repo
         reporter.report(|node| EventKind::Repaired { node, repair });
     }
     for Zoned { address, .. } in &report.reordered {
-        tracing::info!(
-            "VIP {address} was rebound so that this machine's own address is listed first"
-        );
+        tracing::info!("VIP {address} was rebound so that this host's own address is listed first");
     }
 }

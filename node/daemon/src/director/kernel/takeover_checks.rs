@@ -78,18 +78,20 @@ impl TakeoverChecks {
                 for (path, addresses) in fences {
                     let path = path.display();
                     let why = format!(
-                        "another node's fence ({path}) is attached on this machine and drops the \
+                        "another member's fence ({path}) is attached on this host and drops the \
                          traffic of {}",
                         addresses.first().map(ToString::to_string).unwrap_or_default()
                     );
                     let command = format!("`leasehold doctor --remove-fence {path}`");
-                    let why =
-                        Problem::new(why, format!("if that node no longer exists, run {command}"));
+                    let why = Problem::new(
+                        why,
+                        format!("if that member no longer exists, run {command}"),
+                    );
                     fenced.extend(addresses.into_iter().map(|vip| (vip, why.clone())));
                 }
                 drop(found.send(fenced));
             }
-            Err(error) => tracing::warn!(%error, "could not scan for other nodes' fences"),
+            Err(error) => tracing::warn!(%error, "could not scan for other members' fences"),
         });
     }
 }

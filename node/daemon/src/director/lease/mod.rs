@@ -98,7 +98,7 @@ impl Host for Machine {
 
     fn was_suspended(&mut self) -> bool {
         let slept = self.suspends.check();
-        slept.inspect(|slept| tracing::warn!(?slept, "this machine was suspended")).is_some()
+        slept.inspect(|slept| tracing::warn!(?slept, "this host was suspended")).is_some()
     }
 
     fn woke_late(&mut self, late: Duration) {

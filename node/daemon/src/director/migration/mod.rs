@@ -171,7 +171,7 @@ impl MigrationThread {
             // Whatever its result is, it must not come after the start.
             drop(stop.await);
         }
-        tracing::warn!("the switch was given up, so keepalived is enabled and started again");
+        tracing::warn!("the cutover was given up, so keepalived is enabled and started again");
         match systemctl("enable --now").await {
             // What kept this director from disabling the unit may keep it from enabling it too.
             Err(_) if keepalived_runs() && systemctl("is-enabled").await.is_ok() => Ok(()),
@@ -180,7 +180,7 @@ impl MigrationThread {
     }
 
     async fn handle_error(&self, state: &State, error: &anyhow::Error) {
-        tracing::error!("in the switch from keepalived: {error:#}");
+        tracing::error!("in the cutover from keepalived: {error:#}");
         if let Some(switch) = switch(state) {
             let why = format!("on {}, {error:#}", self.inputs.name);
             self.propose(MigrationChange::GiveUp { switch: switch.index, why }).await;
@@ -193,7 +193,7 @@ impl MigrationThread {
         match raft.propose(Command::Migration(change)).await {
             Ok(done) => drop(raft.state().wait_for(|state| state.applied >= done.index).await),
             Err(error) => {
-                tracing::warn!(%error, "can't record a step of the switch from keepalived")
+                tracing::warn!(%error, "can't record a step of the cutover from keepalived")
             }
         }
     }

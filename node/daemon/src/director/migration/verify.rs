@@ -30,7 +30,7 @@ pub(super) async fn open_ports(
     keepalived: &Keepalived,
 ) -> BTreeSet<SocketAddr> {
     let listeners = connections::listeners().inspect_err(|error| {
-        tracing::warn!(%error, "can't list the listening sockets, so the switch does not check their ports");
+        tracing::warn!(%error, "can't list the listening sockets, so the cutover does not check their ports");
     });
     let tcp = listeners.into_iter().flatten().filter(|(protocol, _)| *protocol == Protocol::Tcp);
     let listeners = Vec::from_iter(tcp.map(|(_, socket)| socket));

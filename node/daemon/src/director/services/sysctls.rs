@@ -79,7 +79,7 @@ impl Sysctls {
         {
             tracing::warn!(
                 "the open connections of mh services break, because net.ipv4.vs.sloppy_tcp was not \
-                 switched on: {error}; set it to 1 if that suits all services on this machine"
+                 switched on: {error}; set it to 1 if that suits all services on this host"
             );
         }
     }

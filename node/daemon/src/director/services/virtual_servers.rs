@@ -327,7 +327,7 @@ impl VirtualServers {
         tracing::info!("ended {} connections of real servers that are down", ended.len());
         if let Err(mpsc::error::TrySendError::Full(_)) = self.ended.try_send(ended) {
             tracing::warn!(
-                "too many lists of connections are queued, so these clients are not told"
+                "too many lists of connections are queued, so these clients are not reset"
             );
         }
     }

@@ -141,7 +141,7 @@ impl Tickler {
                 && let Err(error) = tickle::send(&interface, &connections, are_balanced)
             {
                 // The VIP may just have left. Otherwise the next round tries again.
-                tracing::debug!(%vip, %error, "could not tickle clients");
+                tracing::debug!(%vip, %error, "could not reset waiting clients");
             }
         }
     }

@@ -26,7 +26,7 @@ pub(crate) fn save<'a>(
     if !all.is_empty()
         && let Err(error) = file(kind).save(data_dir, &all)
     {
-        tracing::warn!("{error}; the next start tickles no earlier client");
+        tracing::warn!("{error}; the next start resets no earlier client");
     }
 }
 

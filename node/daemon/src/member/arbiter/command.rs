@@ -1,4 +1,4 @@
-//! An arbiter behind an operator's command. docs/arbiter.md has the protocol.
+//! An arbiter behind an operator's command. docs/reference/arbiter.md has the protocol.
 
 use std::future::pending;
 use std::time::{Duration, Instant};

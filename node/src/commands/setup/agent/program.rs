@@ -51,7 +51,7 @@ pub(super) fn has_units() -> bool {
 pub(super) fn install_obstacle() -> Option<String> {
     (access("/usr/bin", AccessFlags::W_OK) == Err(Errno::EROFS)).then(|| {
         "/usr is read-only, so Leasehold cannot be installed; add it to the system's image first, or \
-         see containers.md in the manual"
+         see recipes/containers.md in the manual"
             .to_owned()
     })
 }

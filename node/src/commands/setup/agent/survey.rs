@@ -30,7 +30,8 @@ pub(super) fn survey(
 ) -> anyhow::Result<HostFacts> {
     ensure!(
         units::has_systemd(),
-        "systemd does not run here; see containers.md in the manual for other ways to start Leasehold"
+        "systemd does not run here; see recipes/containers.md in the manual for other ways to \
+         start Leasehold"
     );
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (addresses, links) = runtime.block_on(host_addresses::read_with_links())?;
@@ -149,7 +150,8 @@ fn witness_obstacle() -> Option<String> {
     let has_drop_in = Path::new("/etc/systemd/system/leasehold-witness@.service.d").exists();
     (version < 247 && !has_drop_in).then(|| {
         format!(
-            "systemd {version} is too old for its unit; set it up as witness.md in the manual says"
+            "systemd {version} is too old for its unit; set it up as guides/pair.md in the manual \
+             says"
         )
     })
 }

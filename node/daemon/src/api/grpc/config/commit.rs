@@ -131,7 +131,7 @@ impl ConfigService {
             drop(sender.send(proposed));
         });
         let proposed =
-            receiver.await.map_err(|_| Status::unknown("this node stopped during the call"))?;
+            receiver.await.map_err(|_| Status::unknown("this member stopped during the call"))?;
         if let Ok(Proposed { outcome: Outcome::Stale | Outcome::Conflict { .. }, .. }) = proposed {
             return Ok(None);
         }

@@ -20,9 +20,9 @@ use crate::api::grpc::wait::reaches_state;
 
 /// The advice in the error message if no leader can be confirmed.
 pub(super) const LOCAL_HISTORY_HINT: &str =
-    "read this node's copy with `leasehold history --local`";
+    "read this member's copy with `leasehold history --local`";
 
-const LOCAL_EXPORT_HINT: &str = "read this node's copy with `leasehold export --local`";
+const LOCAL_EXPORT_HINT: &str = "read this member's copy with `leasehold export --local`";
 
 impl ConfigService {
     pub(crate) async fn read_document(&self, request: ExportRequest) -> Reply<ExportResponse> {

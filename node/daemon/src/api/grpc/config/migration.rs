@@ -91,7 +91,7 @@ impl ConfigService {
         });
         match refusal {
             Some(why) => {
-                Err(Status::failed_precondition(format!("nothing was switched: {why:.2000}")))
+                Err(Status::failed_precondition(format!("nothing was cut over: {why:.2000}")))
             }
             None => Ok(MigrationChange::Arm { revision: state.revision, plan }),
         }

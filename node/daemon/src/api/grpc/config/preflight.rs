@@ -82,7 +82,7 @@ impl ConfigService {
                 }
                 Err(error) => error,
             };
-            let why = format!("{} did not try the change: {error:#}", state.name_of(node));
+            let why = format!("{} did not validate the change: {error:#}", state.name_of(node));
             // Without these findings, a bad change could pass.
             let is_needed = node == self.view.node || !state.held_by(node).is_empty();
             if is_needed && !error.is::<Excused>() {

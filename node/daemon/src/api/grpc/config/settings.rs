@@ -45,7 +45,7 @@ impl ConfigService {
         };
         let profile = file.profile.filter(is_ignored).map(|profile| {
             format!(
-                "profile counts only when a cluster is founded; to change the timing, write \
+                "profile counts only when a cluster is created; to change the timing, write \
                  timing = \"{profile}\""
             )
         });

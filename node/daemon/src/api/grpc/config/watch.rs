@@ -57,7 +57,7 @@ impl Watchers {
     pub(crate) fn acquire_permit(&self) -> Result<OwnedSemaphorePermit, Status> {
         Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {
             Status::resource_exhausted(format!(
-                "this node already has {MAX_WATCHERS} watching clients; connect to another member"
+                "this member already has {MAX_WATCHERS} watching clients; connect to another member"
             ))
         })
     }
@@ -76,7 +76,7 @@ pub(crate) async fn until_stop<T>(
         // A dropped sender also means stop.
         _ = ending.wait_for(|ending| *ending) => {}
     }
-    let why = Status::unavailable("this node is stopping; connect to another member");
+    let why = Status::unavailable("this member is stopping; connect to another member");
     // If the client is not reading, its stream ends without the error.
     let _ = tokio::time::timeout(STOP_NOTICE_TIMEOUT, client.send(Err(why))).await;
 }
@@ -258,7 +258,7 @@ mod tests {
         fixture.end.send_replace(true);
         assert_eq!(
             next_message(&mut first).await,
-            "this node is stopping; connect to another member"
+            "this member is stopping; connect to another member"
         );
         assert_eq!(next_message(&mut first).await, "the end");
     }

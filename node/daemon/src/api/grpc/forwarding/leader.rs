@@ -53,7 +53,9 @@ impl Forwarder {
                 (Some(node), Some(address)) => {
                     match self.view.peers.connect(node, &address).await {
                         Ok(client) => return Ok(Some(client)),
-                        Err(error) => format!("the leader, node {node}, does not answer: {error}"),
+                        Err(error) => {
+                            format!("the leader, member {node}, does not answer: {error}")
+                        }
                     }
                 }
                 (Some(_), None) | (None, _) => "no leader is known".to_owned(),

@@ -87,7 +87,7 @@ impl ControlService {
         let cleared = liveness.wait_for(|now| !state.revokes_lease_after(now.cleared.max(index)));
         match tokio::time::timeout(COMPLETION_TIMEOUT, cleared).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) => Err(Status::unavailable("this node is stopping")),
+            Ok(Err(_)) => Err(Status::unavailable("this member is stopping")),
             Err(_) => Err(Status::deadline_exceeded(
                 "the former holder's lease is revoked, but has not run out yet; that takes up to \
                  one ttl, which `leasehold timing` shows",

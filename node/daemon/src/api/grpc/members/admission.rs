@@ -76,7 +76,7 @@ impl AdmissionService {
     ) -> Reply<JoinResponse> {
         let from = from.map(|address| tracing::field::display(address.ip()));
         match &answer {
-            Ok(joined) => tracing::info!(from, id = joined.node, "a machine joined"),
+            Ok(joined) => tracing::info!(from, id = joined.node, "a host joined"),
             Err(refusal) => {
                 if let Some(unlogged) = self.refusals.due(Instant::now()) {
                     let why = refusal.message();
@@ -88,8 +88,7 @@ impl AdmissionService {
     }
 
     pub(super) fn permit(&self) -> Result<tokio::sync::SemaphorePermit<'_>, Status> {
-        let busy =
-            |_| Status::resource_exhausted("too many machines are joining at once; try again");
+        let busy = |_| Status::resource_exhausted("too many hosts are joining at once; try again");
         self.join_permits.try_acquire().map_err(busy)
     }
 
@@ -129,7 +128,7 @@ impl AdmissionService {
         let state = state
             .wait_for(|state| state.applied >= proposed.index)
             .await
-            .map_err(|_| Status::unavailable("this node is stopping"))?
+            .map_err(|_| Status::unavailable("this member is stopping"))?
             .clone();
         if state.role_of(node) != Some(role) {
             return Err(Status::aborted("the new member is not in the log; try again"));
@@ -155,7 +154,7 @@ impl AdmissionService {
         request: &JoinRequest,
     ) -> Result<JoinResponse, Status> {
         if !self.raft.state().borrow().members.contains_key(&member) {
-            return Err(Status::permission_denied(format!("node {member} is not a member")));
+            return Err(Status::permission_denied(format!("id {member} is not a member")));
         }
         let signed = SigningRequest::parse(&request.csr)
             .and_then(|signing| self.dialer.identity.authority()?.sign(&signing, member, rights));
@@ -170,7 +169,7 @@ impl AdmissionService {
         let started = state.wait_for(|state| state.has_start(*node, *incarnation));
         match tokio::time::timeout(START_TIMEOUT, started).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(_)) => Err(Status::unavailable("this node is stopping")),
+            Ok(Err(_)) => Err(Status::unavailable("this member is stopping")),
             Err(_) => Err(Status::unavailable("it is still starting, or has no quorum; try again")),
         }
     }
@@ -181,7 +180,7 @@ impl AdmissionService {
         let known = state.wait_for(|state| state.tokens.contains_key(hash));
         match tokio::time::timeout(TOKEN_TIMEOUT, known).await {
             Ok(Ok(state)) => Ok(state.tokens[hash].role),
-            Ok(Err(_)) => Err(Status::unavailable("this node is stopping")),
+            Ok(Err(_)) => Err(Status::unavailable("this member is stopping")),
             Err(_) => Err(Status::failed_precondition("the token is unknown or was already used")),
         }
     }

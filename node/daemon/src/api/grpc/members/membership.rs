@@ -47,7 +47,7 @@ impl ControlService {
             && find_node(&self.state(), &request.node).is_ok_and(|node| node == self.raft.node());
         let done = self.change_at_leader(request).await?;
         if is_leaving {
-            tracing::info!("this node was removed from the cluster, as requested");
+            tracing::info!("this member was removed from the cluster, as requested");
             self.raft.record_removal();
         }
         Ok(done)

@@ -45,7 +45,7 @@ where
         Box::pin(async move {
             let answer = call.join_next().await.and_then(Result::ok);
             answer.unwrap_or_else(|| {
-                Ok(Status::unknown("this node stopped during the call").into_http())
+                Ok(Status::unknown("this member stopped during the call").into_http())
             })
         })
     }

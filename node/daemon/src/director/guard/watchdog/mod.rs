@@ -46,9 +46,7 @@ pub(crate) fn prepare(path: &Path, need: Need, timing: &Timing) -> anyhow::Resul
     let shown = path.display();
     let (device, problem) = match set_timeout(path, limit) {
         Ok(timeout) if timeout <= limit => {
-            tracing::info!(
-                "watchdog {shown} will reset this machine if the machine hangs for {timeout:?}"
-            );
+            tracing::info!("watchdog {shown} will reset this host if it hangs for {timeout:?}");
             return Ok(Some(path.to_owned()));
         }
         Ok(timeout) => (
@@ -88,7 +86,7 @@ impl Watchdog {
     pub(super) fn arm(path: &Path) -> anyhow::Result<Self> {
         ensure!(
             !is_unstoppable(path)?,
-            "it can't be disarmed, so stopping the daemon would reset the machine; load its \
+            "it can't be disarmed, so stopping the daemon would reset the host; load its \
              driver with nowayout=0"
         );
         let device = File::options().write(true).open(path);

@@ -57,7 +57,7 @@ fn member_address_error(address: IpAddr, instance: &str, member: &str) -> String
 pub(crate) fn refuse_member(config: &Config, address: &str) -> Option<String> {
     let ip = address.parse::<SocketAddr>().ok()?.ip().to_canonical();
     let instance = config.vip_index().of(ip)?;
-    Some(format!("{ip} is a VIP of instance {instance}; use a permanent address of the machine"))
+    Some(format!("{ip} is a VIP of instance {instance}; use a permanent address of the host"))
 }
 
 /// Warns if a director reports that a VIP is one of that director's own addresses.
