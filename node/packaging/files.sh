@@ -34,5 +34,6 @@ cp -r node/ansible/leasehold "$root/usr/share/ansible/roles/"
 sh node/packaging/licenses.sh "$root/usr/share/licenses/leasehold"
 put "$root/usr/share/licenses/leasehold/libraries.txt" $doc/libraries.txt
 cp -r README.md CHANGELOG.md LICENSE docs "$root/$doc/"
-# The manual links to these.
+rm -r "$root/$doc/docs/book.toml" "$root/$doc/docs/theme"
+# The manual links to these. .ci/build/manual has the same list.
 cp --parents CONTRIBUTING.md node/packaging/compose.yaml node/systemd/leasehold.service proto/proto/control.proto "$root/$doc/"

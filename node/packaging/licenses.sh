@@ -59,7 +59,7 @@ crate_texts() {
     done
 }
 
-install -D -m 644 -t "$out" LICENSE node/packaging/licenses/README.txt
+install -D -m 644 -t "$out" LICENSE node/packaging/licenses/README.txt node/packaging/licenses/manual.txt
 {
     dpkg-query -W -f 'glibc ${source:Version} (${Architecture}): LGPL-2.1-or-later\n' libc6-dev
     dpkg-query -W -f 'OpenSSL ${source:Version} (${Architecture}): Apache-2.0\n' libssl-dev

@@ -6,7 +6,7 @@ root=$(dirname "$0")/../../..
 home=/var/lib/arbiter
 
 page() {
-    sed -n "/^## A directory over ssh/,/^## /{s/192\.168\.1\.50/$address/;p}" "$root/docs/arbiter.md"
+    sed -n "/^## A directory over ssh/,/^## /{s/192\.168\.1\.50/$address/;p}" "$root/docs/reference/arbiter.md"
 }
 
 # Prints the page's code block that has the given text.
