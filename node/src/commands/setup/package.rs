@@ -67,12 +67,13 @@ impl Package {
         self.path.file_name().unwrap_or_default().to_string_lossy().into_owned()
     }
 
-    /// `programs` are the paths of the host's installers, one on each line.
+    /// `programs` are the paths of the host's installers, one on each line. The result is `None`
+    /// only if no package was given, so that this binary never stands in for one that does not suit.
     pub(super) fn choose<'a>(
         all: &'a [Self],
         machine: &str,
         programs: &str,
-    ) -> Result<&'a Self, String> {
+    ) -> Result<Option<&'a Self>, String> {
         let is_for_processor = |package: &&Self| {
             let mut others = PROCESSORS.iter().filter(|(name, _)| *name != machine);
             !others.any(|(_, words)| words.iter().any(|word| package.name().contains(word)))
@@ -82,13 +83,14 @@ impl Package {
         let best =
             all.iter().filter(is_for_processor).min_by_key(|own| (lacks_program(own), own.format));
         match best {
+            None if all.is_empty() => Ok(None),
             None => Err(format!("no package suits this {machine} host; add one with --package")),
             Some(package) if lacks_program(package) => Err(format!(
                 "{} needs {}, which this host lacks; install that, or add another package with --package",
                 package.name(),
                 package.format.program()
             )),
-            Some(package) => Ok(package),
+            Some(package) => Ok(Some(package)),
         }
     }
 }
@@ -105,11 +107,20 @@ mod tests {
             ("l_amd64.deb", Format::Deb),
         ];
         let all = all.map(|(name, format)| Package { path: name.into(), format });
-        let choose =
-            |machine, programs| Package::choose(&all, machine, programs).map(Package::name);
+        let choose = |machine, programs| {
+            Package::choose(&all, machine, programs).map(|own| own.unwrap().name())
+        };
         assert_eq!(choose("x86_64", "/bin/dpkg\n/bin/rpm\n/bin/tar").unwrap(), "l_amd64.deb");
         assert_eq!(choose("x86_64", "/bin/rpm\n/bin/tar").unwrap(), "l.x86_64.rpm");
         assert_eq!(choose("aarch64", "/bin/dpkg\n/bin/tar").unwrap(), "l-arm64.tar.gz");
         assert!(choose("aarch64", "/bin/dpkg").unwrap_err().contains("needs tar"));
+    }
+
+    #[test]
+    fn packages_for_other_processors_are_refused_and_never_ignored() {
+        let other = [Package { path: "l_arm64.deb".into(), format: Format::Deb }];
+        let refusal = Package::choose(&other, "x86_64", "/bin/dpkg").unwrap_err();
+        assert!(refusal.contains("x86_64") && refusal.contains("--package"), "{refusal}");
+        assert!(Package::choose(&[], "x86_64", "/bin/dpkg").unwrap().is_none());
     }
 }

@@ -117,26 +117,18 @@ impl Remote {
         let is_upgrade = matches!(purpose, Purpose::Upgrade);
         let program = match self.version.as_deref() {
             Some(VERSION) if !is_upgrade => "/usr/bin/leasehold",
-            Some(_) | None => self.bring_agent(packages, is_upgrade)?,
+            Some(_) | None => self.bring_agent(packages)?,
         };
         // The agent's requests must never reach the shell.
         self.shell.ask(&format!("{program} setup-agent; exit")).map(drop)
     }
 
     /// Returns the agent's path in the work directory.
-    fn bring_agent(
-        &mut self,
-        packages: &[Package],
-        is_upgrade: bool,
-    ) -> anyhow::Result<&'static str> {
+    fn bring_agent(&mut self, packages: &[Package]) -> anyhow::Result<&'static str> {
         self.shell.run(ENTER_WORK_DIRECTORY)?;
         let machine = self.shell.run("uname -m")?;
-        let package = match Package::choose(packages, &machine, &self.shell.run(INSTALLERS)?) {
-            // The plan of an upgrade says which hosts need a package.
-            Err(why) if !packages.is_empty() && !is_upgrade => bail!(why),
-            chosen => chosen.ok(),
-        };
-        if let Some(package) = package {
+        let chosen = Package::choose(packages, &machine, &self.shell.run(INSTALLERS)?);
+        if let Some(package) = chosen.map_err(|why| anyhow!(why))? {
             self.shell.upload(&package.path, "package")?;
             self.shell.run(package.format.check()).map_err(|why| {
                 anyhow!(
@@ -231,10 +223,15 @@ pub(super) fn send_all(
     requests: impl Fn(usize, &Remote) -> Vec<Request>,
 ) -> anyhow::Result<()> {
     let all = Vec::from_iter(remotes.iter().enumerate().map(|(nth, remote)| requests(nth, remote)));
-    let busy = remotes.iter().zip(&all).filter(|(_, own)| !own.is_empty());
+    announce(remotes, doing, &all);
+    on_all(remotes, |nth, remote| all[nth].iter().try_for_each(|own| remote.call(own))).map(drop)
+}
+
+/// Says what is `doing` on the hosts that have any requests in `all`.
+pub(super) fn announce(remotes: &[Remote], doing: &str, all: &[Vec<Request>]) {
+    let busy = remotes.iter().zip(all).filter(|(_, own)| !own.is_empty());
     let names = Vec::from_iter(busy.map(|(remote, _)| remote.destination.as_str()));
     if !names.is_empty() {
         out::note(&format!("{doing} on {}", names.join(", ")));
     }
-    on_all(remotes, |nth, remote| all[nth].iter().try_for_each(|own| remote.call(own))).map(drop)
 }
