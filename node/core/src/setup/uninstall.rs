@@ -36,12 +36,22 @@ pub struct Cluster {
     /// The members that the operator has declared off.
     pub off: Vec<ListedMember>,
     pub vips: Vec<IpAddr>,
-    /// Whether keepalived has the VIPs, and keeps them.
-    pub is_rehearsing: bool,
+    pub served_by: ServedBy,
     /// The configuration, and then the directors' files that differ from it.
     pub backups: Vec<Backup>,
     /// Those of the members' secrets.
     fingerprints: BTreeSet<u64>,
+}
+
+/// Who has the cluster's VIPs, as far as the running daemons tell.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServedBy {
+    /// A director holds VIPs, so the removal takes them down.
+    Leasehold,
+    /// The cluster only rehearses, so keepalived keeps them.
+    Keepalived,
+    /// No daemon holds a VIP or rehearses, as after an interrupted removal.
+    Unknown,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -210,12 +220,21 @@ fn describe(id: Option<&str>, units: &[(Unit, &UnitFacts)]) -> Result<Cluster, R
         listed,
         off: Vec::new(),
         vips: file.map(|file| vips_of(&file.config)).unwrap_or_default(),
-        is_rehearsing: units
-            .iter()
-            .any(|(_, it)| it.running().is_some_and(|own| own.is_rehearsing)),
+        served_by: served_by(units),
         backups: backup.map(|backup| backup.with_files(units)).unwrap_or_default(),
         fingerprints: units.iter().filter_map(|(_, it)| Some(it.secret?.fingerprint)).collect(),
     })
+}
+
+fn served_by(units: &[(Unit, &UnitFacts)]) -> ServedBy {
+    let running = || units.iter().filter_map(|(_, facts)| facts.running());
+    if running().any(|member| member.is_rehearsing) {
+        ServedBy::Keepalived
+    } else if running().any(|member| member.holds_vips) {
+        ServedBy::Leasehold
+    } else {
+        ServedBy::Unknown
+    }
 }
 
 /// The member that has its data on `host`, or else its address.

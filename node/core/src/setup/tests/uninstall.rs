@@ -1,6 +1,6 @@
 //! Plans of a removal, also after an interruption.
 
-use super::super::uninstall::plan;
+use super::super::uninstall::{ServedBy, plan};
 use super::*;
 
 fn installed() -> Vec<Host> {
@@ -38,6 +38,24 @@ fn every_member_is_on_a_host_or_declared_off() {
     assert_refused(plan(&hosts, &[], None), "also has the director ds2");
     assert_refused(plan(&hosts, &off("ds9"), None), "ds9 is no member");
     assert_eq!(plan(&hosts, &off("ds2"), Some("a")).unwrap().cluster.unwrap().off[0].name, "ds2");
+}
+
+#[test]
+fn only_a_running_holder_means_that_the_removal_takes_vips_down() {
+    let served_by = |hosts: &[Host]| plan(hosts, &[], None).unwrap().cluster.unwrap().served_by;
+    let mut hosts = installed();
+    assert_eq!(served_by(&hosts), ServedBy::Leasehold);
+    let rehearsing = RunningMember { is_rehearsing: true, ..RunningMember::default() };
+    for host in &mut hosts[..2] {
+        host.facts.director.membership.as_mut().unwrap().running = Some(rehearsing.clone());
+    }
+    assert_eq!(served_by(&hosts), ServedBy::Keepalived);
+    // An interrupted removal has stopped the directors, and the witness knows of no rehearsal.
+    for host in &mut hosts[..2] {
+        host.facts.director.is_active = false;
+        host.facts.director.membership.as_mut().unwrap().running = None;
+    }
+    assert_eq!(served_by(&hosts), ServedBy::Unknown);
 }
 
 #[test]
