@@ -79,12 +79,16 @@ impl PidNamespace {
     }
 }
 
+/// Waits for the line that ends a part of the demo.
+fn wait_for_part(demo: &Process, last: &str) -> Result<()> {
+    let is_over = || demo.ended().is_some() || demo.output().iter().any(|line| line.contains(last));
+    until(last, WHOLE_DEMO, || is_over().then_some(()))
+        .and_then(|()| demo.wait_for_line(last, SOON).map(drop))
+        .with_context(|| demo.output().join("\n"))
+}
+
 fn assert_failovers(demo: &Process, has_bpf: bool) -> Result<()> {
-    let verdict = "two directors never replied at the same time";
-    let is_over = || demo.ended().is_some() || demo.output().iter().any(|line| line == verdict);
-    until("the failovers", WHOLE_DEMO, || is_over().then_some(()))
-        .and_then(|()| demo.wait_for_line(verdict, SOON))
-        .with_context(|| demo.output().join("\n"))?;
+    wait_for_part(demo, "two directors never replied at the same time")?;
     let faults =
         ["of the daemon", "daemon and guard", "its peers", "power lost", "move", "SIGTERM"];
     for fault in faults.into_iter().chain(has_bpf.then_some("SIGCONT")) {
@@ -99,12 +103,26 @@ fn assert_failovers(demo: &Process, has_bpf: bool) -> Result<()> {
     Ok(())
 }
 
-/// The README shows the table's head and some of its rows.
-fn assert_sample_in_readme(demo: &Process) {
-    let starts = ["what happened", "kill -9 of daemon", "SIGSTOP", "partition"];
+fn assert_no_request_fails(demo: &Process) -> Result<()> {
+    wait_for_part(demo, "the holder took each failed server out")?;
+    for (fault, server, others) in
+        [("web server stopped", "rs1", ["rs2", "rs3"]), ("host powered off", "rs2", ["rs1", "rs3"])]
+    {
+        let row = demo.wait_for_line(fault, SOON)?;
+        let cells: Vec<_> = row.split_once(fault).context("a row")?.1.split_whitespace().collect();
+        let [failing, "80", "0", wait, "s", one, other] = cells[..] else { panic!("{row}") };
+        assert_eq!((failing, [one, other]), (server, others), "{row}");
+        // A client that is sent to a silent server tries again after a second.
+        assert!(fault != "host powered off" || wait.parse::<f64>()? >= 1.0, "{row}");
+    }
+    Ok(())
+}
+
+/// The manual shows the whole output of an optimised build.
+fn assert_sample_in_manual(demo: &Process) {
     let mut lines = demo.output();
-    lines.retain(|line| starts.iter().any(|start| line.starts_with(start)));
-    let sample = Sample::new("README.md", "demo").masking(r"\b([dr]s)\d", "$1");
+    lines.retain(|line| !line.contains("unoptimised build"));
+    let sample = Sample::new("docs/start/demo.md", "demo").masking(r"\b([dr]s)\d", "$1");
     sample.assert_shows(&lines.join("\n"));
 }
 
@@ -115,8 +133,9 @@ fn as_root_the_demo_shows_every_fault_and_ends() -> Result<()> {
     let demo = machine.demo(ROOT, "")?;
     let namespace = PidNamespace::of(&demo)?;
     assert_failovers(&demo, true)?;
+    assert_no_request_fails(&demo)?;
     assert!(demo.wait(SOON)?.success());
-    assert_sample_in_readme(&demo);
+    assert_sample_in_manual(&demo);
     assert_eq!((namespace.processes(), machine.state()?), (vec![], before));
     Ok(())
 }
@@ -138,6 +157,7 @@ fn try_kept_cluster(who: &str) -> Result<()> {
     let demo = machine.demo(who, "--keep")?;
     let namespace = PidNamespace::of(&demo)?;
     assert_failovers(&demo, who == ROOT)?;
+    assert_no_request_fails(&demo)?;
 
     let line = demo.wait_for_line("status page", SOON)?;
     let url = line.rsplit(' ').next().context("the address")?;

@@ -13,8 +13,18 @@ pub(super) const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
 /// The real servers' default gateway; it moves with the VIP.
 const GATEWAY: &str = "10.9.0.254";
 
+pub(super) struct RealServer {
+    pub(super) host: Host,
+    /// As the configuration has it, with the port.
+    pub(super) address: String,
+    /// `None` while the web server is stopped.
+    pub(super) web: Option<Web>,
+}
+
 pub(super) struct DemoCluster {
-    _real_servers: (Lan, Vec<Web>),
+    pub(super) real_servers: Vec<RealServer>,
+    /// The network between the directors and the real servers.
+    pub(super) back: Lan,
     pub(super) cluster: Cluster,
 }
 
@@ -22,24 +32,24 @@ impl DemoCluster {
     /// Returns once the client gets an answer from the VIP.
     pub(super) fn start(binary: &Path, is_privileged: bool) -> anyhow::Result<DemoCluster> {
         let mut plan = Plan::as_shipped(binary.to_owned());
-        let mut configuration = configuration();
+        let mut global = "";
         if !is_privileged {
             plan.profile = "lifetime";
             plan.run = vec!["--fence", "address-lifetime"];
             // The kernel may have IPVS, but its netlink commands need the real root.
-            configuration.push_str("[global]\ndataplane = \"nftables\"\n");
+            global = "[global]\ndataplane = \"nftables\"\n";
         }
         let cluster = Cluster::start(&plan)?;
-        let real_servers = real_servers(&cluster)?;
-        cluster.apply("toml", &configuration)?;
-        cluster.wait_for_holder(INSTANCE)?;
+        let (back, real_servers) = real_servers(&cluster)?;
+        cluster.apply("toml", &(configuration(&real_servers) + global))?;
+        cluster.wait_for_real_servers(cluster.wait_for_holder(INSTANCE)?, real_servers.len())?;
         cluster.wait_for("the first answer", |cluster| web::ask(&cluster.client, VIP))?;
-        Ok(DemoCluster { _real_servers: real_servers, cluster })
+        Ok(DemoCluster { real_servers, back, cluster })
     }
 }
 
 /// Creates the back-end network, with three hosts that each run a web server.
-fn real_servers(cluster: &Cluster) -> anyhow::Result<(Lan, Vec<Web>)> {
+fn real_servers(cluster: &Cluster) -> anyhow::Result<(Lan, Vec<RealServer>)> {
     let back = Lan::new("back", "10.9.0.0/24", None)?;
     for (nth, node) in (11..).zip(cluster.nodes()) {
         back.attach(&node.host, "eth1", nth)?;
@@ -50,18 +60,19 @@ fn real_servers(cluster: &Cluster) -> anyhow::Result<(Lan, Vec<Web>)> {
         let host = Host::new(&format!("rs{nth}"))?;
         back.attach(&host, "eth0", nth)?;
         host.ip(&format!("route add default via {GATEWAY}"))?;
-        servers.push(Web::start(&host)?);
+        let web = Some(Web::start(&host)?);
+        servers.push(RealServer { host, address: format!("10.9.0.{nth}:80"), web });
     }
     Ok((back, servers))
 }
 
-fn configuration() -> String {
-    let real = |nth| format!("    \"10.9.0.{nth}:80\",\n");
-    let real: String = (1..=3).map(real).collect();
+fn configuration(servers: &[RealServer]) -> String {
+    let real = |server: &RealServer| format!("    \"{}\",\n", server.address);
+    let real: String = servers.iter().map(real).collect();
     format!(
         "[instance.{INSTANCE}]\nvirtual_router_id = 88\ninterface = \"eth0\"\npriority = 100\n\
          virtual_ipaddress = [\"{VIP}/24\", {{ address = \"{GATEWAY}/24\", dev = \"eth1\" }}]\n\
-         [[virtual_server]]\naddress = \"{VIP}:80\"\nlb_algo = \"rr\"\n\
+         [[virtual_server]]\naddress = \"{VIP}:80\"\nlb_algo = \"rr\"\ncheck = \"tcp\"\n\
          real_server = [\n{real}]\n"
     )
 }

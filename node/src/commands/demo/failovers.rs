@@ -23,7 +23,8 @@ pub(super) fn show(cluster: &mut Cluster, has_bpf: bool) -> anyhow::Result<()> {
     let holder = cluster.wait_for_holder(INSTANCE)?;
     out::note(&format!(
         "{} holds {VIP} and balances http://{VIP}/ over rs1, rs2 and rs3: {}\n\
-         the client sends an ARP request for {VIP} every 2 ms, and records who replies\n",
+         the client sends an ARP request for {VIP} every 2 ms, and records who replies\n\
+         an outage includes the time in which the new holder sets up the balancing\n",
         cluster.nodes()[holder].name,
         answers(cluster, 6)
     ));

@@ -1,10 +1,12 @@
-//! `leasehold demo`: runs a cluster in network namespaces, and shows its failovers as a client sees
-//! them. It all happens in the lab's sandbox, so there is nothing to clean up.
+//! `leasehold demo`: runs a cluster in network namespaces, and shows what a client sees when a
+//! director or a real server fails. It all happens in the lab's sandbox, so there is nothing to
+//! clean up.
 
 mod cluster;
 mod failovers;
 mod keep;
 mod page;
+mod real_servers;
 
 use std::process::ExitCode;
 
@@ -21,6 +23,9 @@ without the privileges for BPF, the demo runs in a user namespace with `--fence 
   weaker: a frozen director can answer after its lease, so the freeze is left out;
           old connections can also go on sending from the VIP
 ";
+
+const UNOPTIMISED: &str =
+    "this is an unoptimised build, so its outages are longer than those of a release";
 
 pub(crate) fn run(keep: bool) -> anyhow::Result<ExitCode> {
     if let Some(sandbox) = Sandbox::current() {
@@ -44,12 +49,16 @@ fn demonstrate(sandbox: Sandbox, keep: bool) -> anyhow::Result<()> {
     if !sandbox.is_privileged() {
         out::note(WITHOUT_BPF);
     }
+    if env!("LEASEHOLD_OPT_LEVEL") == "0" {
+        out::note(UNOPTIMISED);
+    }
     out::note(
         "starting three directors, a client and three web servers, each in its own network \
          namespace ...",
     );
     let mut demo = DemoCluster::start(&binary, sandbox.is_privileged())?;
     failovers::show(&mut demo.cluster, sandbox.is_privileged())?;
+    real_servers::show(&mut demo)?;
     page.map_or(Ok(()), |page| keep::until_interrupted(&demo.cluster, sandbox, &binary, &page))
 }
 
