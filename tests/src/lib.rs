@@ -47,11 +47,12 @@ pub fn root() -> PathBuf {
 
 /// The code blocks in `language` on a page of the manual.
 pub fn examples(page: &str, language: &str) -> Vec<String> {
-    let page = std::fs::read_to_string(root().join("docs").join(page)).expect("the page");
-    let start = format!("```{language}\n");
-    page.split(&start)
-        .skip(1)
-        .filter_map(|rest| rest.split("```").next())
-        .map(str::to_owned)
-        .collect()
+    recipes::Page::read(page).blocks(language)
+}
+
+/// The first of those blocks that contains `words`.
+#[track_caller]
+pub fn example(page: &str, language: &str, words: &str) -> String {
+    let found = examples(page, language).into_iter().find(|block| block.contains(words));
+    found.unwrap_or_else(|| panic!("{page} has no example with `{words}`"))
 }

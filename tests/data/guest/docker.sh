@@ -22,10 +22,10 @@ containerd >/tmp/containerd.log 2>&1 &
 wait_for test -S /run/containerd/containerd.sock
 dockerd >/tmp/dockerd.log 2>&1 &
 wait_for grep 'API listen' /tmp/dockerd.log
-follow containers ^docker
+follow recipes/containers ^docker
 docker logs --follow $container >/tmp/leasehold.log 2>&1 &
 wait_for names_the_rule
-follow firewalls DOCKER-USER
+follow guides/firewalls DOCKER-USER
 wait_for is_served
 docker kill $container
 wait_for is_silent

@@ -50,7 +50,7 @@ ip address add 10.9.0.181/24 dev eth1
 start_web_servers nat 10.9.0.1 10.9.0.2
 ip -n nat route add default via 10.9.0.254
 
-follow installing '^tar\|^mkdir\|^sysctl'
+follow start/installing '^tar\|^mkdir\|^sysctl'
 echo "the secret of a cluster of one container" | (umask 077 && cat >/etc/leasehold/secret)
 cat >/etc/leasehold/cluster.toml <<'END'
 cluster.profile = "wan"

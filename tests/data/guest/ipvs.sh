@@ -6,7 +6,7 @@ has_conntrack() { [ "$(sysctl -n net.ipv4.vs.conntrack)" = "$1" ]; }
 # METHOD PATTERN
 serves() {
     follow "recipes/lvs-$1" "$2"
-    sed -n '/^\[instance/,/^]/p' "docs/recipes/lvs-$1.md" >/tmp/recipe.toml
+    sed -n '/^\[instance/,/^real_server/p' "docs/recipes/lvs-$1.md" >/tmp/recipe.toml
     leasehold apply /tmp/recipe.toml </dev/null
     wait_for replies_by "$1"
     wait_for has_closed
@@ -23,7 +23,7 @@ wait_for leasehold wait
 
 ufw --force enable
 mkdir -p /etc/modules-load.d
-follow firewalls ip_vs
+follow guides/firewalls ip_vs
 serves nat ufw
 sysctl -w net.ipv4.vs.conntrack=0
 serves dr ufw

@@ -58,7 +58,7 @@ impl Kind {
             Self::AwsElastic => ("recipes/aws.md", 1),
             Self::AwsRoute => ("recipes/aws.md", 2),
             Self::Hetzner => ("recipes/hetzner.md", 0),
-            Self::Command => ("cloud.md", 0),
+            Self::Command => ("reference/cloud.md", 0),
         };
         let mut text = examples(page, "toml")[nth]
             .replace("interface =", "director.ds1.priority = 200\ninterface =");

@@ -5,7 +5,7 @@ use leasehold_lab::site::{self, LATER};
 use leasehold_lab::{Host, LabError, Process, Program, Result, until, vm};
 
 use super::{Recipe, VIP};
-use crate::{examples, root};
+use crate::{example, examples, root};
 
 /// The mounts end with the process, which has a mount namespace of its own.
 const ENTER_ROOT: &str = r#"
@@ -50,7 +50,7 @@ impl Firewall {
                 host.run("nft", &["list chain inet firewalld filter_IN_public"]).ok()
             })?;
         }
-        firewall.follow("installing.md")?;
+        firewall.follow("guides/firewalls.md")?;
         if kind == Kind::Ufw {
             firewall.run("ufw --force enable")?;
         }
@@ -99,7 +99,11 @@ pub fn serves_behind(name: &str, kind: Kind) -> Result<()> {
     firewall.follow(&recipe.page.path)?;
     if name == "lvs-nat" && kind == Kind::Ufw && vm::has_module("ip_vs") {
         recipe.host(0).run("mkdir", &["-p", "/etc/modules-load.d", "/etc/sysctl.d"])?;
-        recipe.run(recipe.host(0), "", &examples("firewalls.md", "sh")[1])?;
+        recipe.run(
+            recipe.host(0),
+            "",
+            &example("guides/firewalls.md", "sh", "net.ipv4.vs.conntrack"),
+        )?;
     }
     let proxies = (name == "haproxy").then(|| recipe.haproxy()).transpose()?;
     let _servers = proxies.is_none().then(|| recipe.web_servers()).transpose()?;

@@ -1,6 +1,6 @@
 //! The files and commands that a page of the manual prints.
 
-use crate::{examples, root};
+use crate::root;
 
 #[derive(Clone, Debug)]
 pub struct Page {
@@ -19,8 +19,19 @@ impl Page {
         Self::read(&format!("recipes/{name}.md"))
     }
 
+    /// The part of the page from the second-level heading `title` to the next such heading.
+    #[track_caller]
+    #[must_use]
+    pub fn section(&self, title: &str) -> Self {
+        let (_, rest) = self.text.split_once(&format!("\n## {title}\n")).expect(title);
+        let text = rest.split("\n## ").next().unwrap_or_default().to_owned();
+        Self { path: self.path.clone(), text }
+    }
+
     pub fn blocks(&self, language: &str) -> Vec<String> {
-        examples(&self.path, language)
+        let start = format!("```{language}\n");
+        let blocks = self.text.split(&start).skip(1).filter_map(|rest| rest.split("```").next());
+        blocks.map(str::to_owned).collect()
     }
 
     /// The first code block after the first mention of `path`.

@@ -1,4 +1,4 @@
-//! The walk of docs/commands.md, with clients, directors and real servers on one network.
+//! The manual's editing commands and its deploy, with clients, directors and real servers on one network.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -8,12 +8,14 @@ use std::time::Duration;
 use leasehold_lab::cluster::{Cluster, instance};
 use leasehold_lab::peers::web::{self, Web};
 use leasehold_lab::{Host, Result, site};
-use leasehold_tests::{INSTANCE, examples};
+use leasehold_tests::{INSTANCE, example};
 
 #[test]
 fn the_manual_leads_from_three_hosts_to_a_balanced_service() -> Result<()> {
-    let blocks: [String; 5] = examples("commands.md", "sh").try_into().expect("five blocks");
-    let [setup, forwarding, service, change, failover] = blocks;
+    let [setup, forwarding] = ["leasehold setup", "ip_forward"]
+        .map(|words| example("start/getting-started.md", "sh", words));
+    let [service, change] =
+        ["vs add", "rs set"].map(|words| example("reference/commands.md", "sh", words));
     // `setup` has tests of its own, so this test begins with what it leaves.
     let vip = setup.trim().strip_prefix("leasehold setup ds1 ds2 ds3 --vip ").expect(&setup);
     let vip: IpAddr = vip.parse().expect(vip);
@@ -45,14 +47,20 @@ fn the_manual_leads_from_three_hosts_to_a_balanced_service() -> Result<()> {
     change.lines().try_for_each(|line| run(line).map(drop))?;
     assert!(run("leasehold vs list")?.contains("192.168.1.11:80 weight=3"));
 
-    let lines: [&str; 3] = Vec::from_iter(failover.lines()).try_into().expect("three commands");
-    let [drain, explain, undrain] = lines;
+    let deploy = example("guides/balancing.md", "sh", "rs drain");
+    let lines: [&str; 3] = Vec::from_iter(deploy.lines()).try_into().expect("three lines");
+    let [drain, _comment, enable] = lines;
     run(drain)?;
-    let holder =
-        cluster.wait_for("another holder", |all| all.holder(INSTANCE).filter(|nth| *nth != 0))?;
+    let (drained, host) = servers.remove(0);
+    drop(drained);
+    for _ in 0..8 {
+        assert_eq!(web::ask(&cluster.client, vip).as_deref(), Some("web12"));
+    }
+    servers.push((Web::start(&host)?, host));
+    run(enable)?;
     both_serve()?;
-    assert!(run(explain)?.contains(&cluster.nodes()[holder].name));
-    run(undrain)?;
-    cluster.settled_on(INSTANCE, 0)?;
+
+    run("leasehold drain ds1")?;
+    cluster.wait_for("another holder", |all| all.holder(INSTANCE).filter(|nth| *nth != 0))?;
     both_serve()
 }

@@ -88,7 +88,7 @@ fn only_the_last_server_refuses_a_client() -> Result<()> {
     let mut site = start("")?;
     let config = NatSite::config("rr", [1, 1, 1], "");
     let instance = config.split("[[virtual_server]]").next().unwrap_or_default();
-    let example = examples("balancing.md", "toml")[0].replace("/health", "/");
+    let example = examples("guides/balancing.md", "toml")[0].replace("/health", "/");
     site.cluster.apply("toml", &format!("{instance}{example}"))?;
     let has_rule = |site: &NatSite| {
         director(site).run("nft", &["list", "table", "inet", "leasehold-refusals"]).is_ok()

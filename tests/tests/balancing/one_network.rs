@@ -76,7 +76,7 @@ impl OneNetworkCluster {
             node.host.sysctl("net.ipv6.conf.all.forwarding", "1")?;
             serve(&node.host, 8080)?;
         }
-        let manual = examples("balancing.md", "toml")[1..3].concat();
+        let manual = examples("reference/load-balancing.md", "toml")[..2].concat();
         let ipv6 = manual
             .replace("192.168.1.100", "[fd00::100]")
             .replace("192.168.1.8", "[fd00::8]")

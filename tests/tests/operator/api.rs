@@ -116,7 +116,7 @@ fn a_python_client_can_use_the_api() -> Result<()> {
     Ok(())
 }
 
-/// The expected results come from the table in docs/api.md, so that table must list every call.
+/// The expected results come from the table in docs/reference/api.md, so that table must list every call.
 #[test]
 fn each_role_is_refused_exactly_what_the_documentation_says() -> Result<()> {
     let (cluster, _) = serving()?;
@@ -126,7 +126,8 @@ fn each_role_is_refused_exactly_what_the_documentation_says() -> Result<()> {
     let (id, node) = (status["cluster"]["id"].as_str().expect("an id"), &status["nodes"][follower]);
     let name = format!("node-{}.{id}.leasehold", node["id"]);
     let address = node["address"].as_str().expect("an address");
-    let docs = fs::read_to_string(root().join("docs/api.md")).expect("docs/api.md");
+    let docs =
+        fs::read_to_string(root().join("docs/reference/api.md")).expect("docs/reference/api.md");
     let mut allowed = String::new();
     for role in ["view", "operate", "administer"] {
         allowed +=

@@ -41,7 +41,7 @@ fn command(line: &str) -> String {
 
 /// The manual's example, with another host.
 fn bucket(host: impl ToString) -> String {
-    examples("arbiter.md", "toml")[1].replace("s3.example.net", &host.to_string())
+    examples("guides/pair.md", "toml")[0].replace("s3.example.net", &host.to_string())
 }
 
 /// Waits until the other director shows the condition.
@@ -64,7 +64,7 @@ fn nginx_is_failing_while_it_cannot_be_reached_and_then_unfit() -> Result<()> {
     cluster.stop(0)?;
     cluster.run(0)?;
     wait_for(&cluster, "arbiter_failing", "reading credentials_file")?;
-    write(&cluster, 0, "/etc/leasehold/arbiter-credentials", &examples("arbiter.md", "ini")[0]);
+    write(&cluster, 0, "/etc/leasehold/arbiter-credentials", &examples("guides/pair.md", "ini")[0]);
     write(&cluster, 0, "/etc/leasehold/ca.pem", &signed.cert.pem());
     cluster.cli(0, &["reload"])?;
     wait_for(&cluster, "arbiter_failing", "Connection refused")?;

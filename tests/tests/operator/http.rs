@@ -59,10 +59,10 @@ fn metrics_pass_promtool_track_the_state_and_are_all_documented() -> Result<()> 
     let (_, text) = get(host, "/metrics").expect("an answer");
     assert_eq!(host.feed("promtool", &["check", "metrics"], &text)?, "");
     let read = |file: &str| fs::read_to_string(root().join("docs").join(file)).expect("a file");
-    let manual = read("monitoring.md");
+    let manual = read("reference/metrics.md");
     let families = text.lines().filter_map(|line| line.strip_prefix("# TYPE leasehold_"));
     for family in families.filter_map(|line| line.split(' ').next()) {
-        assert!(manual.contains(&format!("`{family}`")), "docs/monitoring.md lacks {family}");
+        assert!(manual.contains(&format!("`{family}`")), "the manual lacks {family}");
     }
     // Only IPVS counts traffic, so those metrics may be missing here. `nat.rs` tests them.
     let used = read("monitoring/alerts.yml") + &read("monitoring/dashboard.json");

@@ -89,7 +89,7 @@ fn a_port_that_passes_firewalld_is_named_and_can_be_restricted() -> Result<()> {
     recipe.wait_for_service(Some(1), "web")?;
     recipe.cluster.wait_for("a reply to any client", |_| request("192.168.1.77").ok())?;
 
-    firewall.follow("security.md")?;
+    firewall.follow("guides/security.md")?;
     recipe.wait_for_holder(Some(1))?;
     recipe.cluster.wait_for("a reply to an admitted client", |_| request("192.168.1.200").ok())?;
     assert!(request("192.168.1.77").is_err());

@@ -4,7 +4,8 @@ use std::net::IpAddr;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::{Result, Returns, find_binary};
-use leasehold_tests::{INSTANCE, examples};
+use leasehold_tests::INSTANCE;
+use leasehold_tests::recipes::Page;
 
 fn run(cluster: &Cluster, member: usize, commands: &str) -> Result<String> {
     let (node, binary) = (&cluster.nodes()[member], find_binary()?);
@@ -14,8 +15,9 @@ fn run(cluster: &Cluster, member: usize, commands: &str) -> Result<String> {
 }
 
 fn serve_by_hand_and_go_back(has_binary: bool) -> Result<()> {
+    let steps = Page::read("guides/recovery.md").section("Serving a VIP by hand");
     let [stop, close, delete_fence, bind, unbind, start]: [String; 6] =
-        examples("by-hand.md", "sh").try_into().expect("six steps");
+        steps.blocks("sh").try_into().expect("six steps");
     // The lab has no systemd, so it stops and starts the daemons itself.
     assert_eq!(
         stop + &start,

@@ -2,7 +2,7 @@
 
 use leasehold_lab::Result;
 use leasehold_lab::cluster::{Cluster, Fault, measure_fault};
-use leasehold_tests::examples;
+use leasehold_tests::example;
 use serde_json::Value;
 
 use crate::own_connections::{CONFIG, VIPS, serving};
@@ -27,7 +27,8 @@ fn wait_for_all(cluster: &Cluster, what: &str, is_right: impl Fn(u64) -> bool) -
 fn it_follows_the_setting_and_the_fence_covers_a_killed_holder() -> Result<()> {
     let mut cluster = serving(3)?;
     wait_for_all(&cluster, "short lifetimes", |seconds| seconds < 60)?;
-    cluster.apply("toml", &(examples("applications.md", "toml").concat() + CONFIG))?;
+    cluster
+        .apply("toml", &(example("reference/network.md", "toml", "long_vip_lifetime") + CONFIG))?;
     let first = wait_for_all(&cluster, "long lifetimes", |seconds| seconds > 86_400)?;
     wait_for_all(&cluster, "no renewal", |seconds| (86_400..first - 3).contains(&seconds))?;
 

@@ -3,12 +3,12 @@
 
 use leasehold_lab::Result;
 use leasehold_lab::cluster::instance;
-use leasehold_tests::{Folder, INSTANCE, examples, serving};
+use leasehold_tests::{Folder, INSTANCE, example, serving};
 
 #[test]
 fn adverts_wait_for_the_key_file_and_are_then_verified() -> Result<()> {
     let ((cluster, vip), folder) = (serving()?, Folder::writable());
-    let setting = examples("vrrp.md", "toml").pop().expect("an example");
+    let setting = example("reference/network.md", "toml", "auth_hmac");
     cluster.apply(
         "toml",
         &(instance(INSTANCE, 88, &[vip])

@@ -39,16 +39,16 @@ fn toml_files_become_a_configuration() {
 
 #[test]
 fn the_keyword_documentation_is_current() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/keepalived.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/keepalived.md");
     expect(&path, &keepalived::to_markdown());
 }
 
 #[test]
 fn the_example_in_the_manual_has_no_diagnostics() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/configuration.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/configuration.md");
     let text = fs::read_to_string(path).unwrap();
     let example = text.split("```toml\n").nth(1).unwrap().split("```").next().unwrap();
-    let (config, diagnostics) = document::parse_toml("configuration.md", example);
+    let (config, diagnostics) = document::parse_toml("reference/configuration.md", example);
     assert_eq!(diagnostics, vec![]);
     let config = config.unwrap();
     assert_eq!((config.virtual_servers.len(), config.sync_groups.len()), (2, 1));

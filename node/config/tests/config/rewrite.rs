@@ -85,7 +85,7 @@ fn an_invalid_file_is_repaired_and_keeps_its_comments_if_it_is_toml() {
 
 #[test]
 fn unrelated_configurations_are_merged() {
-    let page = include_str!("../../../../docs/configuration.md");
+    let page = include_str!("../../../../docs/reference/configuration.md");
     let example = page.split("```").nth(1).unwrap().strip_prefix("toml").unwrap();
     let empty = "[cluster.directors]\nds1 = 'a'\n";
     let files =

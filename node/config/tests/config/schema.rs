@@ -74,7 +74,7 @@ fn the_published_schema_is_current() {
 
 #[test]
 fn the_manual_is_current() {
-    assert_current("configuration.md", |page| fill(page, document::manual_tables));
+    assert_current("reference/configuration.md", |page| fill(page, document::manual_tables));
 }
 
 #[test]
@@ -90,7 +90,12 @@ fn the_keywords_of_commands_are_current() {
             table += &format!("| `{command}` | `{keyword}` | `{path}` |\n");
         }
     }
-    assert_current("commands.md", |page| fill(page, |_| vec![table]));
+    assert_current("reference/commands.md", |page| {
+        // The command line's own tests fill the page's other table.
+        let (before, rest) = page.split_once("<!-- generated: keywords -->").unwrap();
+        let (_, after) = rest.split_once("<!-- end -->").unwrap();
+        format!("{before}<!-- generated: keywords -->\n{table}<!-- end -->{after}")
+    });
 }
 
 #[test]
@@ -101,9 +106,10 @@ fn every_valid_document_validates() {
     let inputs = texts(&data().join("toml"), "input.toml");
     let good = inputs.into_iter().filter(|(path, _)| path.with_file_name("expected.toml").exists());
     let written = texts(&data(), "expected.toml");
-    let guide = fs::read_to_string(root().join("docs/configuration.md")).unwrap();
+    let guide = fs::read_to_string(root().join("docs/reference/configuration.md")).unwrap();
     let examples = guide.split("```toml\n").skip(1).map(|part| part.split("```").next().unwrap());
-    let examples = examples.map(|text| (PathBuf::from("configuration.md"), text.to_owned()));
+    let examples =
+        examples.map(|text| (PathBuf::from("reference/configuration.md"), text.to_owned()));
     for (path, text) in good.chain(written).chain(examples) {
         let value = json_of(&text).unwrap();
         let errors = validator.errors(&value);

@@ -221,9 +221,9 @@ mod tests {
     #[test]
     fn the_manual_has_the_same_values() {
         let page = concat!(
-            include_str!("../../../../docs/placement.md"),
-            include_str!("../../../../docs/client-checks.md"),
-            include_str!("../../../../docs/cloud.md"),
+            include_str!("../../../../docs/reference/placement.md"),
+            include_str!("../../../../docs/reference/problems.md"),
+            include_str!("../../../../docs/reference/cloud.md"),
             include_str!("../../../../docs/contributors/SPECIFICATION.md")
         );
         let s = |span: Duration| span.as_secs();
@@ -238,7 +238,7 @@ mod tests {
             format!("silent for {FOREIGN_ELECTION_INTERVALS} advert intervals"),
             format!("or after {} s", s(AGREES_WITHIN)),
             format!("That wait ends {} s after the move was due", s(AGREES_WITHIN)),
-            format!("| lost hellos | {} s", s(HELLO_INTERVAL * HELLO_ROUNDS)),
+            format!("| lost link probes | {} s", s(HELLO_INTERVAL * HELLO_ROUNDS)),
             format!("{} s, doubling up to {} s", s(BIND_RETRY.first), s(BIND_RETRY.longest)),
             format!(
                 "{} min, doubling up to {} min",
@@ -247,7 +247,7 @@ mod tests {
             ),
             format!("every {} s", s(SERVICE_PROBE_INTERVAL)),
             format!("forwarding is off | {} s", s(SETTINGS_POLL_INTERVAL)),
-            format!("another node's fence | {} s", s(SCAN_INTERVAL)),
+            format!("another member's fence | {} s", s(SCAN_INTERVAL)),
             format!("once in {} min", minutes(LATE_REPORT_INTERVAL)),
             format!("twice in {} s", s(DISPLACEMENT_LASTS)),
             format!("in its first {} s", s(NEW_FAULT_FOR)),
@@ -284,7 +284,10 @@ mod tests {
             assert!(page.contains(&text), "the rules of placement lack {text:?}");
         }
         let text = format!("given up after {} s", s(GIVE_UP_VOTE_WITHIN));
-        assert!(include_str!("../../../../docs/quorum.md").contains(&text), "{text}");
+        assert!(
+            include_str!("../../../../docs/reference/cluster-file.md").contains(&text),
+            "{text}"
+        );
     }
 
     #[test]

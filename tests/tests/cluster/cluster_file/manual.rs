@@ -22,12 +22,12 @@ fn the_manuals_commands_add_a_vip_revert_it_and_restore_the_cluster() -> Result<
     let (mut site, added) = (ListedHosts::new()?, IpAddr::from([192, 168, 1, 101]));
     (0..3).try_for_each(|host| site.start(host))?;
     let (old_cluster, _) = site.wait_until_ready(0)?;
-    let (file, changing) = (site.path(0, "cluster.toml"), examples("changing.md", "sh"));
+    let (file, changing) = (site.path(0, "cluster.toml"), examples("guides/changing.md", "sh"));
     let read = || fs::read_to_string(&file).expect("the file");
     let first: serde_json::Value =
         serde_json::from_str(&site.cli(0, &["export", "--json"])?).expect("JSON");
     let [timing, instance] =
-        ["timing.md", "changing.md"].map(|page| examples(page, "toml").remove(0));
+        ["guides/failover.md", "guides/changing.md"].map(|page| examples(page, "toml").remove(0));
     let edited = format!("{timing}{}{instance}", read());
 
     let new = site.path(0, "new.toml");
@@ -51,7 +51,7 @@ fn the_manuals_commands_add_a_vip_revert_it_and_restore_the_cluster() -> Result<
     fs::write(&file, &edited).expect("the file");
     run(&site, &changing[3])?;
 
-    run(&site, &examples("recovery.md", "sh")[0])?;
+    run(&site, &examples("guides/recovery.md", "sh")[0])?;
     let backup = fs::read_to_string(site.path(0, "backup.toml")).expect("the backup");
     assert!(backup.contains("timing = \"3000ms\""), "{backup}");
     for host in 0..3 {

@@ -1,4 +1,4 @@
-//! Hosts that form their cluster from the file in docs/cluster-file.md.
+//! Hosts that form their cluster from the file in docs/reference/cluster-file.md.
 
 mod manual;
 mod renaming;
@@ -61,8 +61,8 @@ impl ListedHosts {
     /// Writes the manual's file, with `more` directors.
     fn write_file(&self, hosts: std::ops::Range<usize>, more: &str) {
         let header = "[cluster.directors]\n";
-        let text =
-            examples("cluster-file.md", "toml")[0].replace(header, &format!("{header}{more}"));
+        let text = examples("reference/cluster-file.md", "toml")[0]
+            .replace(header, &format!("{header}{more}"));
         for host in hosts {
             fs::write(self.path(host, "cluster.toml"), &text).expect("a file");
         }
@@ -217,7 +217,7 @@ fn a_witness_with_the_directors_secret_votes_and_every_member_names_the_remedy()
 #[test]
 fn the_file_of_the_tutorial_gives_a_vip() -> Result<()> {
     let (mut site, vip) = (ListedHosts::new()?, IpAddr::from([192, 168, 1, 100]));
-    let text = examples("getting-started.md", "toml")[0].replace(".183", ".184");
+    let text = examples("start/getting-started.md", "toml")[0].replace(".183", ".184");
     for host in [3, 1, 0] {
         fs::write(site.path(host, "cluster.toml"), &text).expect("a file");
         site.start(host)?;

@@ -15,7 +15,7 @@ const FILE: &str = "/etc/leasehold/cluster.toml";
 fn pair() -> Result<(BootedHosts, String)> {
     let site = BootedHosts::start("ds1 ds2 ds3 web1")?;
     site.run("leasehold setup ds1 ds2 --vip 192.168.1.100 --yes");
-    Ok((site, format!("{} --yes", command_of("members.md", "setup"))))
+    Ok((site, format!("{} --yes", command_of("guides/members.md", "setup"))))
 }
 
 #[test]

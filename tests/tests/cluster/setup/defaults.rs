@@ -2,7 +2,7 @@
 
 use leasehold_lab::Result;
 use leasehold_tests::booted::BootedHosts;
-use leasehold_tests::examples;
+use leasehold_tests::example;
 
 #[test]
 fn the_line_that_token_create_shows_joins_another_host() -> Result<()> {
@@ -11,8 +11,8 @@ fn the_line_that_token_create_shows_joins_another_host() -> Result<()> {
     for name in ["ds1", "ds2", "ds3"] {
         site.on(name, "ip link add other up type bridge; ip link add port up master other type veth; ip link set veth0 up");
     }
-    let blocks = examples("cluster-file.md", "sh");
-    let [.., first, further] = &blocks[..] else { panic!("{blocks:?}") };
+    let [first, further] = ["leasehold init", "leasehold join"]
+        .map(|command| example("reference/cluster-file.md", "sh", command));
     let token = site
         .on("ds1", &first.replace("leasehold token", "leasehold wait >/dev/null; leasehold token"));
     assert!(token.starts_with("ds1 is member 1") && !token.contains("join"), "{token}");

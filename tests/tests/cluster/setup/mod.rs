@@ -84,9 +84,9 @@ fn assert_served_throughout(observer: Observer, returns: usize) -> Result<()> {
 fn three_bare_hosts_serve_a_vip_and_a_second_run_changes_nothing() -> Result<()> {
     let all = "ds1 ds2 ds3";
     let site = BootedHosts::start(all)?;
-    let command = command_of("getting-started.md", "--vip");
+    let command = command_of("start/getting-started.md", "--vip");
     let plan = site.run(&format!("{command} --dry-run"));
-    let file = examples("getting-started.md", "toml").remove(0);
+    let file = examples("start/getting-started.md", "toml").remove(0);
     assert!(file.lines().all(|line| plan.contains(line)), "{plan}");
     assert!(site.attempt(&command).text.contains("add --yes"));
     let declined = site.attempt(&format!("echo n | script -qec '{command}' /dev/null"));
@@ -112,7 +112,7 @@ fn three_bare_hosts_serve_a_vip_and_a_second_run_changes_nothing() -> Result<()>
     assert!(site.run(&command).contains("nothing changed"));
     assert_eq!(traces(&site, all), before);
     let observer = observe_from(&site, "ds2")?;
-    site.on("ds2", &examples("getting-started.md", "sh")[1]);
+    site.on("ds2", &examples("start/getting-started.md", "sh")[1]);
     observer.wait_for(VIP, Some(site.host("ds1").mac()), SOON)?;
     observer.wait_for(VIP, Some(site.host("ds2").mac()), SOON)?;
     assert_eq!(observer.stop()?.duplicates(VIP, Returns::AtMost(1)), []);
@@ -132,7 +132,7 @@ fn a_pair_and_a_witness_get_a_package_by_sudo() -> Result<()> {
     site.desk.write("/root/.ssh/config", "User admin\n");
     // A folder with another purpose is not taken for a witness.
     site.on("web1", "mkdir -p /etc/leasehold/webhook; echo x >/etc/leasehold/webhook/secret");
-    let command = command_of("witness.md", "--witness");
+    let command = command_of("guides/pair.md", "--witness");
     let output = run_within_a_minute(&site, &format!("{command} --package leasehold.deb --yes"));
     assert!(output.contains("install leasehold.deb") && output.contains(SERVED), "{output}");
     wait_until_served_by(&site, "ds1")?;
@@ -159,13 +159,13 @@ fn a_pair_and_a_witness_get_a_package_by_sudo() -> Result<()> {
 #[test]
 fn a_finished_file_is_set_up_from_a_host_that_cannot_log_in_to_itself() -> Result<()> {
     let site = BootedHosts::start("ds1 ds2 ds3")?;
-    let file = format!("# ours\n{}", examples("cluster-file.md", "toml")[0]);
+    let file = format!("# ours\n{}", examples("reference/cluster-file.md", "toml")[0]);
     // The file's witness has the address of ds3, and no name that ssh knows.
     let ds2 = site.host("ds2");
     ds2.write("/root/cluster.toml", &file);
     ds2.write("/root/.ssh/config", "Host ds2\n PubkeyAuthentication no\n");
     ds2.copy(&site.packages.binary(), "/usr/bin/leasehold");
-    let output = ds2.run(&format!("{} --yes", command_of("cluster-file.md", ".toml")));
+    let output = ds2.run(&format!("{} --yes", command_of("reference/cluster-file.md", ".toml")));
     assert!(output.contains("install the units") && output.contains(SERVED), "{output}");
     assert_eq!(site.on("ds1", "cat /etc/leasehold/cluster.toml"), file);
     wait_until_served_by(&site, "ds1")
@@ -191,7 +191,7 @@ fn from_keepalived_ends_in_the_rehearsal_and_runs_no_script() -> Result<()> {
     refusals::assert_refused(&site, taken, "192.168.1.100 is in use: ds2 has it");
 
     let observer = site.observe(&[VIP])?;
-    let command = format!("{} --yes", command_of("migrating.md", "--from-keepalived"));
+    let command = format!("{} --yes", command_of("guides/migrating.md", "--from-keepalived"));
     let output = run_within_a_minute(&site, &command);
     for words in ["keepalived has it on ds2", "Scripts that have not run", "allow-scripts"] {
         assert!(output.contains(words), "{output}");

@@ -9,7 +9,7 @@ use super::{SERVED, VIP, command_of, run_within_a_minute, wait_until_served_by};
 #[test]
 fn the_vip_comes_with_its_service_and_follows_it() -> Result<()> {
     let site = BootedHosts::start("ds1 ds2 ds3")?;
-    let command = format!("{} --yes", command_of("getting-started.md", "--track"));
+    let command = format!("{} --yes", command_of("guides/tracking.md", "--track"));
     let output = run_within_a_minute(&site, &command);
     assert!(output.contains("the service of VI_1 runs nowhere yet"), "{output}");
     for name in ["ds3", "ds1"] {
@@ -57,8 +57,10 @@ fn pair_with_role_scripts() -> Result<BootedHosts> {
 #[test]
 fn imported_scripts_run_without_the_sandbox_until_the_cluster_is_removed() -> Result<()> {
     let site = pair_with_role_scripts()?;
-    let output =
-        run_within_a_minute(&site, &format!("{} --yes", command_of("migrating.md", "setup")));
+    let output = run_within_a_minute(
+        &site,
+        &format!("{} --yes", command_of("guides/migrating.md", "setup")),
+    );
     assert!(
         output.contains("all of root's rights") && output.contains("rehearsal passes"),
         "{output}"
@@ -82,7 +84,7 @@ fn imported_scripts_run_without_the_sandbox_until_the_cluster_is_removed() -> Re
 #[test]
 fn in_the_sandbox_the_rehearsal_objects_and_the_switch_names_the_failed_script() -> Result<()> {
     let site = pair_with_role_scripts()?;
-    site.run(&format!("{} --yes", command_of("migrating.md", "setup")));
+    site.run(&format!("{} --yes", command_of("guides/migrating.md", "setup")));
     let restore = "rm -r /etc/systemd/system/leasehold.service.d; systemctl daemon-reload
                    systemctl restart leasehold; leasehold wait";
     site.on("ds1", restore);
@@ -114,7 +116,7 @@ fn in_the_sandbox_the_rehearsal_objects_and_the_switch_names_the_failed_script()
 #[test]
 fn the_removal_of_a_recovered_cluster_lifts_the_mask_of_the_former_cluster() -> Result<()> {
     let site = pair_with_role_scripts()?;
-    site.run(&format!("{} --yes", command_of("migrating.md", "setup")));
+    site.run(&format!("{} --yes", command_of("guides/migrating.md", "setup")));
     site.on("ds1", "leasehold migrate switch");
     site.host("ds1").wait_for("systemctl is-enabled keepalived | grep -x masked");
     ["ds2", "web1"].into_iter().try_for_each(|name| site.host(name).power_off())?;

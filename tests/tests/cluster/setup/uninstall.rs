@@ -42,7 +42,7 @@ fn nothing_is_left_and_the_backup_makes_the_cluster_again() -> Result<()> {
     site.on("ds2", "leasehold migrate lift-sandbox; leasehold instance set VI_1 preempt=false");
     site.on("ds2", "leasehold export --to-cluster-file");
     site.on("ds2", "echo '# Not reloaded.' >>/etc/leasehold/cluster.toml");
-    let command = command_of("installing.md", "uninstall");
+    let command = command_of("guides/upgrading.md", "uninstall");
     let before = traces(&site, ALL);
     assert!(site.run(&format!("{command} --dry-run")).contains("will be down: 192.168.1.100"));
     for typed in ["true", "echo y", "echo 192.168.1.10"] {

@@ -54,7 +54,7 @@ fn the_deb_reaches_packaged_and_copied_hosts_and_the_holder_last() -> Result<()>
         site.host(name).install(&site.desk.file("/root/old.deb"));
     }
     site.run("./old setup ds1 ds2 --witness ds3 --vip 192.168.1.100 --yes");
-    let command = command_of("upgrading.md", "upgrade");
+    let command = command_of("guides/upgrading.md", "upgrade");
     let before = traces(&site, ALL);
     assert!(site.run(&format!("{command} --dry-run")).contains("there is no way back"));
     assert!(site.attempt(&command).text.contains("add --yes"));

@@ -118,7 +118,7 @@ fn put(host: &Host, path: &str, line: &str) -> Result<()> {
 }
 
 fn example(setting: &str) -> String {
-    examples("alerts.md", "toml").into_iter().find(|text| text.contains(setting)).expect(setting)
+    leasehold_tests::example("guides/alerts.md", "toml", setting)
 }
 
 #[test]
@@ -193,7 +193,7 @@ fn a_failover_is_mailed_as_the_manual_shows() -> Result<()> {
     };
     assert_eq!(
         words(&site.wait_for("Leasehold DEGRADED")?),
-        words(&examples("alerts.md", "text")[0])
+        words(&examples("guides/alerts.md", "text")[0])
     );
     Ok(())
 }

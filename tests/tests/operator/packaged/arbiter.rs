@@ -1,4 +1,4 @@
-//! A pair that calls its arbiter by ssh from inside the unit's sandbox, as docs/arbiter.md sets it up.
+//! A pair that calls its arbiter by ssh from inside the unit's sandbox, as docs/reference/arbiter.md sets it up.
 
 use leasehold_lab::site::LATER;
 use leasehold_lab::{Result, until};
@@ -15,7 +15,7 @@ fn wait_until_armed(site: &BootedHosts) -> Result<()> {
 #[test]
 fn the_standby_wins_the_vote_after_an_upgrade() -> Result<()> {
     let site = BootedHosts::start("ds1 ds2")?;
-    let page = Page::read("arbiter.md");
+    let page = Page::read("reference/arbiter.md");
     site.install("ds1 ds2");
     // The desk has the address of the page's arbiter.
     site.run(

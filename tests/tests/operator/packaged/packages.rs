@@ -137,7 +137,7 @@ fn a_host_is_installed_from_source_and_a_purge_spares_a_daemons_data() -> Result
     }
     // The binary is built already.
     ds1.copy(&site.packages.binary(), "/usr/bin/leasehold");
-    let page = Page::read("installing.md");
+    let page = Page::read("start/installing.md");
     let (_, commands) = page.commands("cargo install").split_once('\n').expect("more commands");
     // A container may change only the sysctls of its network.
     ds1.run(&commands.replace("sysctl --system", "sysctl -p /etc/sysctl.d/60-leasehold.conf"));

@@ -23,7 +23,7 @@ fn start() -> Result<BootedHosts> {
         director.write(FILE, &file);
         director.run("systemctl enable --now leasehold");
     }
-    let page = Page::read("witness.md");
+    let page = Page::read("reference/cluster-file.md");
     let commands = page.commands("leasehold secret witness").split_once("# on the witness\n");
     let (on_director, on_witness) = commands.expect("commands for both hosts");
     site.on("ds1", &format!("{on_director}scp witness-secret {FILE} web1:"));

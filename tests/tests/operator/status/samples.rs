@@ -1,4 +1,4 @@
-//! Follows the README to a balanced VIP, and compares the manual's samples with that cluster.
+//! Follows the tutorial to a balanced VIP, and compares the manual's samples with that cluster.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -6,14 +6,16 @@ use std::net::IpAddr;
 use leasehold_lab::cluster::{Cluster, Plan};
 use leasehold_lab::peers::web::{Web, ask};
 use leasehold_lab::{End, Host, Result, Signal, find_binary};
-use leasehold_tests::{Folder, INSTANCE, Sample, examples};
+use leasehold_tests::{Folder, INSTANCE, Sample, example, examples};
 
-const README: &str = "../README.md";
+const TUTORIAL: &str = "start/getting-started.md";
 const CLUSTER_FILE: &str = "/etc/leasehold/cluster.toml";
 
 /// The instance that `setup` writes.
-const FIRST_INSTANCE: &str = "[instance.VI_1]\nvirtual_router_id = 51\ninterface = \"eth0\"\n\
-                              virtual_ipaddress = [\"192.168.1.100/24\"]\ndirector.ds1.priority = 150\n";
+fn first_instance() -> String {
+    let file = example(TUTORIAL, "toml", "[cluster.directors]");
+    file[file.find("[instance").expect("an instance")..].to_owned()
+}
 
 fn start(instance: &str) -> Result<Cluster> {
     let cluster = Cluster::start(&Plan { cluster_file: true, ..Plan::new(find_binary()?) })?;
@@ -52,26 +54,28 @@ fn assert_sample(cluster: &Cluster, member: usize, sample: &Sample) -> Result<()
 }
 
 #[test]
-fn the_readme_leads_to_a_balanced_vip_that_fails_over() -> Result<()> {
-    let cluster = start(FIRST_INSTANCE)?;
+fn the_tutorial_leads_to_a_balanced_vip_that_fails_over() -> Result<()> {
+    let cluster = start(&first_instance())?;
     let mut servers = Vec::new();
     for (name, last) in [("web1", 11), ("web2", 12)] {
         let host = Host::new(name)?;
         cluster.lan.attach(&host, "eth0", last)?;
         servers.push(Web::start(&host)?);
     }
-    let forwarding = &examples(README, "sh")[2];
+    let forwarding = example(TUTORIAL, "sh", "ip_forward");
     for node in cluster.nodes() {
         node.host.run("sh", &["-ec", &format!("mkdir -p /etc/sysctl.d; {forwarding}")])?;
     }
-    append_in_editor(&cluster, 0, &examples(README, "toml")[0])?;
+    let service = example(TUTORIAL, "toml", "[[virtual_server]]");
+    assert_eq!(examples("../README.md", "toml"), [service.as_str()]);
+    append_in_editor(&cluster, 0, &service)?;
     let vip = IpAddr::from([192, 168, 1, 100]);
     let wait_for_both_servers = || {
         let replies = || BTreeSet::from_iter([(); 2].map(|()| ask(&cluster.client, vip)));
         cluster.eventually("both web servers", replies, |all| all.iter().flatten().count() == 2)
     };
     cluster.settled_on(INSTANCE, 0)?;
-    assert_sample(&cluster, 0, &Sample::new("README.md", "healthy"))?;
+    assert_sample(&cluster, 0, &Sample::new("docs/start/getting-started.md", "healthy"))?;
     wait_for_both_servers()?;
 
     cluster.daemon(0)?.kill(Signal::SIGKILL)?;
@@ -80,13 +84,23 @@ fn the_readme_leads_to_a_balanced_vip_that_fails_over() -> Result<()> {
 }
 
 #[test]
+fn the_manuals_endpoint_makes_the_vip_follow_a_local_service() -> Result<()> {
+    let cluster = start(&example("guides/tracking.md", "toml", "track_endpoint"))?;
+    for director in [1, 2] {
+        let _only_service = Web::start(&cluster.nodes()[director].host)?;
+        cluster.settled_on(INSTANCE, director)?;
+    }
+    Ok(())
+}
+
+#[test]
 fn the_manuals_samples_show_a_cluster_whose_holder_loses_its_power() -> Result<()> {
-    let mut cluster = start(&format!("{FIRST_INSTANCE}director.ds2.priority = 100\n"))?;
+    let mut cluster = start(&format!("{}director.ds2.priority = 120\n", first_instance()))?;
     cluster.settled_on(INSTANCE, 0)?;
-    assert_sample(&cluster, 1, &Sample::new("docs/placement.md", "explain"))?;
+    assert_sample(&cluster, 1, &Sample::new("docs/guides/failover.md", "explain"))?;
     cluster.lan.link_down(&cluster.nodes()[0].host, End::Host)?;
     cluster.daemon(0)?.kill_tree()?;
     cluster.mark_down(0);
-    assert_sample(&cluster, 1, &Sample::new("docs/monitoring.md", "degraded"))?;
-    assert_sample(&cluster, 1, &Sample::new("docs/monitoring.md", "events"))
+    assert_sample(&cluster, 1, &Sample::new("docs/guides/monitoring.md", "degraded"))?;
+    assert_sample(&cluster, 1, &Sample::new("docs/guides/monitoring.md", "events"))
 }

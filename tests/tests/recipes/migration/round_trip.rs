@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold_lab::cluster::SOON;
 use leasehold_lab::{Observation, Result, Returns, vm};
-use leasehold_tests::{assert_outages_below, eventually, examples, longest_outage};
+use leasehold_tests::{assert_outages_below, eventually, example, examples, longest_outage};
 
 use super::client::Rounds;
 use super::setup::{Setup, for_director};
@@ -58,9 +58,10 @@ fn with_ipvs(name: &str) -> Result<()> {
 
 #[test]
 fn the_commands_of_the_manual_for_hosts_without_ssh() -> Result<()> {
-    let blocks = examples("migrating.md", "sh");
-    // `cluster/setup` runs the first block, and `go_back` the last two.
-    let [_setup, move_in @ .., _, _] = &blocks[..] else { panic!("{blocks:?}") };
+    let mut move_in = examples("guides/migrating.md", "sh");
+    // `cluster/setup` runs the guide's first block, and `go_back` its last two.
+    move_in[0] = example("reference/importing.md", "sh", "leasehold migrate");
+    move_in.truncate(move_in.len() - 2);
     let site = KeepalivedHosts::start(Setup::read("init_fail").without_notify_scripts())?;
     site.start_cluster_by_hand("")?;
     switch(&site, || site.shell(0, &move_in.concat()).map(drop))?;
@@ -135,7 +136,7 @@ pub(super) fn switch(
 
 /// Follows the manual's way back.
 pub(super) fn go_back(site: &KeepalivedHosts) -> Result<Observation> {
-    let blocks = examples("migrating.md", "sh");
+    let blocks = examples("guides/migrating.md", "sh");
     let [.., stop, start] = &blocks[..] else { panic!("{blocks:?}") };
     let observer = site.observe()?;
     if site.setup.back_without_quorum {

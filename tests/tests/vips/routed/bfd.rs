@@ -21,7 +21,7 @@ fn keepalived_conf(nth: usize) -> String {
     )
 }
 
-/// Adds the line for a tracked neighbour from `docs/routing.md`, and slows BFD down for a busy
+/// Adds the line for a tracked neighbour from `docs/recipes/bgp.md`, and slows BFD down for a busy
 /// machine.
 fn with_neighbour(config: String) -> String {
     let config = config.replace("interval 100", "interval 700");

@@ -1,4 +1,4 @@
-//! VIPs that clients reach by a route, with real BIRD and FRR configured as in `docs/routing.md`.
+//! VIPs that clients reach by a route, with real BIRD and FRR configured as in `docs/recipes/bgp.md`.
 
 mod bfd;
 mod site;

@@ -26,9 +26,9 @@ pub(crate) struct RoutedCluster {
     pub(crate) folder: Scratch,
 }
 
-/// The block of `docs/routing.md` whose first line names `file`.
+/// The block of `docs/recipes/bgp.md` whose first line names `file`.
 pub(crate) fn page(file: &str) -> String {
-    let page = fs::read_to_string(leasehold_tests::root().join("docs/routing.md"));
+    let page = fs::read_to_string(leasehold_tests::root().join("docs/recipes/bgp.md"));
     let page = page.expect("the page");
     let mut blocks = page.split("```").filter_map(|block| Some(block.split_once('\n')?.1));
     let is_wanted = |block: &&str| block.lines().next().is_some_and(|line| line.ends_with(file));
@@ -69,7 +69,7 @@ impl RoutedCluster {
     }
 
     /// Starts BIRD on the router, and `daemon` on each director. The directors use the
-    /// configuration from `docs/routing.md`, after `edit` has changed it.
+    /// configuration from `docs/recipes/bgp.md`, after `edit` has changed it.
     pub(crate) fn route(&mut self, daemon: Daemon, edit: fn(String) -> String) -> Result<()> {
         let router = bird(&self.router, &self.folder.join("router"), &router_config())?;
         self.daemons.push(router);

@@ -317,11 +317,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_specification_lists_every_code_and_severity() {
-        let page = include_str!("../../../../../docs/contributors/SPECIFICATION.md");
+    fn the_manual_lists_every_code_and_severity() {
+        let page = include_str!("../../../../../docs/reference/problems.md");
         for code in Code::ALL {
             let row = page.lines().find(|line| line.starts_with(&format!("| `{}` |", code.name())));
-            let row = row.unwrap_or_else(|| panic!("the specification lacks {code:?}"));
+            let row = row.unwrap_or_else(|| panic!("the manual lacks {code:?}"));
             assert!(row.contains(code.severity().name()) && row.contains(code.remedy()), "{row}");
         }
         for severity in Severity::ALL {
