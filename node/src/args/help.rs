@@ -21,7 +21,7 @@ const SEE_ALL: &str =
 
 /// The headings and commands of `--help`.
 const COMMON: [(&str, &[&str]); 5] = [
-    ("Set up", &["demo", "setup", "migrate"]),
+    ("Set up", &["demo", "setup", "migrate", "uninstall"]),
     ("Every day", &["status", "explain", "events"]),
     ("Configure", &["edit", "check", "reload", "rollback", "rs"]),
     ("Maintain", &["move", "drain", "undrain", "pause", "ok-to-stop", "upgrade"]),
@@ -163,12 +163,12 @@ mod tests {
     }
 
     #[test]
-    fn the_short_help_has_twenty_commands_and_leads_to_the_rest() {
+    fn the_short_help_has_few_commands_and_leads_to_the_rest() {
         let (short, long) = (help(Listing::Common), help(Listing::All));
         let lists = |help: &str, name: &str| help.contains(&format!("\n  {name}  "));
         let all: Vec<_> = GROUPS.iter().flat_map(|(_, names)| *names).collect();
         assert!(all.iter().all(|name| lists(&long, name)), "{long}");
-        assert_eq!(all.iter().filter(|name| lists(&short, name)).count(), 20, "{short}");
+        assert_eq!(all.iter().filter(|name| lists(&short, name)).count(), 21, "{short}");
         assert!(COMMON.iter().flat_map(|(_, names)| *names).all(|name| all.contains(&name)));
         assert!(short.contains("`leasehold help --all`"), "{short}");
     }

@@ -14,7 +14,7 @@ use super::cluster_file::{File, vips_of};
 use super::{Backup, Host, Origin, Refusal, SecretFacts, Unit, UnitFacts};
 
 const STOP_IT: &str = "stop it first";
-const BY_HAND: &str = "remove it by hand, as installing.md in the manual says";
+const BY_HAND: &str = "remove it by hand, as guides/upgrading.md in the manual says";
 
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -305,7 +305,7 @@ fn removal(host: &Host, hosts: &[Host], cluster: Option<&Cluster>) -> Result<Rem
         others.iter().find(is_used).map(|(unit, _)| unit.name()),
         facts.has_other_daemon.then(|| "a daemon outside its units".to_owned()),
         facts.blocking_clusters.iter().find(|other| Some(other.as_str()) != id).map(|other| {
-            format!("the fence or mask of cluster {other}, which `leasehold close --all` removes,")
+            format!("the fence or mask of cluster {other}, which `leasehold remove-fence` removes,")
         }),
         facts.is_real_server.then(|| "`leasehold realserver`".to_owned()),
     ];

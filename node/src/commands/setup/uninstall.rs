@@ -239,7 +239,7 @@ mod tests {
     #[test]
     fn only_a_slow_stop_is_explained_and_before_it_ends() {
         let long = Duration::from_secs(60);
-        let (explained, heard) = mpsc::channel();
+        let (explained, heard) = mpsc::sync_channel(1);
         if_slow(long, || explained.send(()).unwrap(), || ());
         assert!(heard.try_recv().is_err());
         if_slow(Duration::ZERO, || explained.send(()).unwrap(), || heard.recv_timeout(long))

@@ -51,7 +51,7 @@ fn a_vip_goes_down_only_if_no_director_passes_whatever_its_instance_is_called() 
 #[test]
 fn a_director_that_did_not_try_is_presumed_to_be_like_the_others() {
     let lost = outages(&TwoDirectors::new(), WEB, &[(2, &failing("web"))]);
-    assert!(lost[0].contains("ds1: fault: not tried"), "{lost:?}");
+    assert!(lost[0].contains("ds1: fault: not validated"), "{lost:?}");
     assert!(outages(&TwoDirectors::new(), WEB, &[(2, &passing())]).is_empty());
 }
 
