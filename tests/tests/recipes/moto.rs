@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use leasehold_lab::Program;
 use leasehold_lab::cluster::Cluster;
 use leasehold_tests::cloud::{GATEWAY, Kind, Network, plan};
-use leasehold_tests::{example, examples, root};
+use leasehold_tests::{examples, root};
 
 #[test]
 fn moto_moves_each_kind_of_address() -> Result<()> {

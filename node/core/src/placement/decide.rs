@@ -160,7 +160,7 @@ impl Round<'_> {
         if let Some(to) = healthier {
             self.move_once_checked(slot, to, Cause::Unserviceable)
         } else if let Some(to) = pin.filter(|pin| *pin != holder) {
-            Ruling::Move { to, cause: Cause::Moved }
+            self.move_once_checked(slot, to, Cause::Moved)
         } else if let Some(to) = board.replacement_for_clients(index, &own) {
             self.move_once_checked(slot, to, Cause::ClientCheckFailed)
         } else {

@@ -16,7 +16,7 @@ use crate::placement::timers::CHECKED_WITHIN;
 pub(super) enum Decision {
     /// The first grant of a new group.
     FirstGrant,
-    /// A move from a holder that still serves, to a director that ranks above it.
+    /// A move from a holder that still serves, to a director that ranks above it or has the pin.
     MoveTo(NodeId),
 }
 
@@ -77,6 +77,11 @@ impl Wait {
         };
         match self.decision {
             Decision::MoveTo(_) if cause == Cause::Unserviceable => health,
+            // An operator's choice needs no ranking, but a director that has just started binds
+            // nothing until it has listened for other clusters.
+            Decision::MoveTo(_) if cause == Cause::Moved => {
+                is_current(report.other_clusters_checked)
+            }
             Decision::MoveTo(_) => priority,
             Decision::FirstGrant => {
                 priority

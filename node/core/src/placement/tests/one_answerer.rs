@@ -16,6 +16,18 @@ fn a_new_group_waits_for_the_probes_and_is_not_granted_if_another_cluster_serves
 }
 
 #[test]
+fn a_move_waits_until_a_director_that_has_just_started_can_bind() {
+    let mut world = World::of(&[150, 100]);
+    world.revision = Revision(2);
+    world.held_by(1);
+    world.groups[0].pin = Some(NodeId(2));
+    world.report(2).other_clusters_checked = Some(Revision(0));
+    assert_eq!(world.decisions(), []);
+    world.report(2).other_clusters_checked = Some(world.revision);
+    assert_eq!(world.decisions(), handover(2, Cause::Moved));
+}
+
+#[test]
 fn a_director_whose_fence_is_displaced_ranks_below_the_others() {
     let mut world = World::of(&[150, 100]);
     let displaced = Condition::new(Code::FenceDisplaced, "the fence can't stay first");
