@@ -87,7 +87,7 @@ fn the_standby_does_not_hold_up_the_guard_of_the_voter() -> Result<()> {
     let mut cluster = pair()?;
     Fault::KillDaemon.inject(&cluster, INSTANCE, 0)?;
     let report = cluster.daemon(0)?.wait_for_line("that this member's daemon is dead", SOON)?;
-    assert!(report.contains("notified a member"), "{report}");
+    assert!(report.contains("notified another member"), "{report}");
     cluster.mark_down(0);
     cluster.run(0)?;
     cluster.settled_on(INSTANCE, 0)

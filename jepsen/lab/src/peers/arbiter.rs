@@ -30,7 +30,7 @@ const END_LIMIT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Store {
-    /// Debian's OpenSSH with the packaged script, set up by the commands of `docs/guides/pair.md`.
+    /// Debian's OpenSSH with the packaged script, set up by the commands of `docs/reference/arbiter.md`.
     Ssh,
     /// SeaweedFS, which `.ci/setup/programs seaweedfs` installs. It refuses a request without a valid signature.
     S3,

@@ -53,6 +53,7 @@ impl Wait {
         now: BootNanos,
     ) -> bool {
         let is_concerned = |director: &&Director<'_>| match self.decision {
+            Decision::MoveTo(pin) if cause == Cause::Moved => director.node == pin,
             Decision::MoveTo(rival) => director.node == rival || slot.holder == Some(director.node),
             Decision::FirstGrant if slot.excludes(director.name) => false,
             Decision::FirstGrant => !director.drained && director.lag == Lag::None,

@@ -136,7 +136,7 @@ impl Founded {
             // Only a daemon can tell whether the cluster would rehearse, or serve.
             Goal::Keepalived(_) if !hosts.iter().any(|host| host.facts.director.is_active) => (
                 "which is stopped and may take the VIPs when it starts".to_owned(),
-                "to rehearse again, see \"Going back\" in guides/migrating.md in the manual",
+                "to rehearse again, see \"Rehearsing again\" in reference/importing.md in the manual",
             ),
             Goal::Keepalived(_) => {
                 let is_new =

@@ -111,7 +111,7 @@ fn warnings(cluster: &Cluster) -> Vec<String> {
         }
         (vips, ServedBy::Leasehold) => format!("These VIPs will be down: {vips}."),
         (vips, ServedBy::Unknown) => format!(
-            "No director reports that it serves {vips}. Leasehold will not serve these VIPs again; \
+            "No director reports that it serves {vips}. These hosts will not serve them again; \
              if keepalived serves them, it goes on."
         ),
     };

@@ -175,8 +175,8 @@ fn result_of(dry_run: &ApplyResponse) -> anyhow::Result<PreflightResult> {
         return Ok(dry_run.preflight.clone().unwrap_or_default());
     }
     let plan: Plan = serde_json::from_str(&dry_run.plan_json)?;
-    let untried = "warning: the change was not validated, because this member or the leader is a \
-                   witness or runs an older version";
+    let untried = "warning: the directors ran no checks on the change, because this member or the \
+                   leader is a witness or runs an older version";
     let mut result = PreflightResult { warnings: vec![untried.to_owned()], ..Default::default() };
     let lost = plan.moves.iter().filter(|moved| moved.from.is_some() && moved.to.is_none());
     for Move { subject, name, why, .. } in lost {

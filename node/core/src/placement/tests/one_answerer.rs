@@ -21,7 +21,7 @@ fn a_move_waits_until_a_director_that_has_just_started_can_bind() {
     world.revision = Revision(2);
     world.held_by(1);
     world.groups[0].pin = Some(NodeId(2));
-    world.report(2).other_clusters_checked = Some(Revision(0));
+    (1..=2).for_each(|node| world.report(node).other_clusters_checked = Some(Revision(0)));
     assert_eq!(world.decisions(), []);
     world.report(2).other_clusters_checked = Some(world.revision);
     assert_eq!(world.decisions(), handover(2, Cause::Moved));

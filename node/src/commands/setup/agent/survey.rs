@@ -150,7 +150,7 @@ fn witness_obstacle() -> Option<String> {
     let has_drop_in = Path::new("/etc/systemd/system/leasehold-witness@.service.d").exists();
     (version < 247 && !has_drop_in).then(|| {
         format!(
-            "systemd {version} is too old for its unit; set it up as guides/pair.md in the manual \
+            "systemd {version} is too old for its unit; set it up as reference/hosts.md in the manual \
              says"
         )
     })
