@@ -107,10 +107,11 @@ pub(crate) fn nodes(sheet: &mut Sheet, nodes: &[Member]) {
             "silent" => "unreachable",
             state => state,
         };
-        let since = absent.map(|absent| format!("  since {}", time_of_day(absent.since_unix_ms)));
+        let since = absent.map(|absent| format!("since {}", time_of_day(absent.since_unix_ms)));
         let version = match (node.version.as_deref(), node.format) {
             (Some(version), _) => version,
             (None, Some(format)) if format < FORMAT => "older",
+            (None, _) if since.is_some() => "",
             (None, _) => "-",
         };
         rows.push([
@@ -128,7 +129,7 @@ pub(crate) fn nodes(sheet: &mut Sheet, nodes: &[Member]) {
             },
             plain(&node.address),
             // One cell for both, so that the row fits the table's width.
-            plain(format!("{version}{}", since.unwrap_or_default())),
+            plain(format!("{version}  {}", since.unwrap_or_default()).trim()),
         ]);
     }
     sheet.table(&rows);

@@ -126,7 +126,10 @@ impl Change<'_> {
             (true, false) if self.json || self.dry_run => Vec::new(),
             (true, _) => {
                 let ApplyResponse { changed_settings, plan_text, warnings, .. } = tried.clone();
-                let plan = vec![plan_text.trim_end().to_owned()];
+                // The plan leaves out the timing and the quorum, so it would say that nothing changes.
+                let is_misleading = !changed_settings.is_empty() && print::is_plan_empty(tried);
+                let plan =
+                    Vec::from_iter((!is_misleading).then(|| plan_text.trim_end().to_owned()));
                 let failures = warnings_of(found);
                 let passed = Vec::from_iter(failures.is_empty().then(|| PASSED.to_owned()));
                 [changed_settings, plan, warnings, failures, removals, passed].concat()

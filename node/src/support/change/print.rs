@@ -62,7 +62,7 @@ impl Change<'_> {
     }
 
     fn outcome(&self, answer: &ApplyResponse, wording: &Wording<'_>) -> anyhow::Result<String> {
-        let ApplyResponse { revision, changed, plan_json, plan_text, summary, .. } = answer;
+        let ApplyResponse { revision, changed, plan_text, summary, .. } = answer;
         let name = match wording {
             Wording::Document(name) => *name,
             Wording::Rollback(to, _) => &format!("revision {to}"),
@@ -81,15 +81,22 @@ impl Change<'_> {
         };
         let keeps_config = !answer.changed_settings.is_empty()
             && match self.dry_run {
-                true => serde_json::from_str::<Value>(plan_json)?["changes"] == json!([]),
+                true => is_plan_empty(answer),
                 false => summary.is_empty(),
             };
         Ok(match (self.dry_run, changed) {
-            _ if keeps_config => format!("the configuration stays at revision {revision}"),
+            _ if keeps_config => {
+                format!("the rest of the configuration stays at revision {revision}")
+            }
             (true, true) => format!("{name} would replace revision {revision}\n{plan_text}"),
             (true, false) => format!("{name} equals revision {revision}"),
             (false, true) => format!("revision {revision} is now active"),
             (false, false) => format!("nothing changed: {name} equals revision {revision}"),
         })
     }
+}
+
+/// Whether a dry run has found no change of the configuration, apart from timing and quorum.
+pub(super) fn is_plan_empty(dry_run: &ApplyResponse) -> bool {
+    serde_json::from_str::<Value>(&dry_run.plan_json).is_ok_and(|plan| plan["changes"] == json!([]))
 }

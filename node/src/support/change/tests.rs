@@ -102,6 +102,22 @@ fn a_review_calls_a_change_harmless_only_if_nothing_fails() {
 }
 
 #[test]
+fn a_review_of_a_new_timing_does_not_say_that_nothing_changes() {
+    let question = Change { is_reviewed: true, ..DECLINES }.make(|_| {
+        Ok(ApplyResponse {
+            changed: true,
+            changed_settings: vec!["timing: default -> 3000ms".to_owned()],
+            plan_text: "nothing would change\n".to_owned(),
+            plan_json: r#"{"changes": []}"#.to_owned(),
+            preflight: found(&[]),
+            ..Default::default()
+        })
+    });
+    let question = question.expect_err("a no").to_string();
+    assert!(question.starts_with("timing: ") && !question.contains("nothing"), "{question}");
+}
+
+#[test]
 fn a_review_that_is_not_shown_has_its_failures_in_the_answer() {
     let review = Change { is_reviewed: true, ..SCRIPT };
     let tries = [found(&[OUTAGE, WARNING])];

@@ -313,7 +313,10 @@ fn unranked(
         None => Condition::new(Code::ForeignMaster, why),
     };
     let masters = slot.members.iter().filter_map(|(name, _)| report.foreigners.get(*name)?.master);
-    conditions.extend(masters.map(|(address, priority)| {
+    // Only the holder watches for other routers. What a standby reports meanwhile is out of date, and
+    // may be the holder's own first advert, which can arrive before the grant.
+    let watches = holds || slot.holder.is_none() || slot.over;
+    conditions.extend(masters.filter(|_| watches).map(|(address, priority)| {
         let why =
             format!("another VRRP router, at {address}, sends adverts with priority {priority}");
         foreign_master(why)

@@ -45,7 +45,11 @@ pub fn describe_event(event: &Event) -> DescribedEvent<'_> {
         }
         EventKind::MemberBack { node } => (Level::Info, format!("{node} is back")),
         EventKind::QuorumLost { node, reached, voters } => {
-            (Level::Error, format!("{node} has no quorum: it reaches {reached} of {voters} voters"))
+            let but = if *reached > *voters / 2 { ", but no leader" } else { "" };
+            (
+                Level::Error,
+                format!("{node} has no quorum: it reaches {reached} of {voters} voters{but}"),
+            )
         }
         EventKind::QuorumBack { node, lost_ms } => {
             (Level::Info, format!("{node} has a quorum again, after {}", precise_span(*lost_ms)))

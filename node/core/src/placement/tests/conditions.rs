@@ -309,6 +309,20 @@ fn no_director_takes_a_vip_from_a_router_that_none_hears() {
 }
 
 #[test]
+fn an_advert_that_a_standby_heard_before_the_grant_is_no_foreign_master() {
+    let mut world = World::of(&[150, 100]);
+    let is_reported = |world: &mut World| {
+        health(world).conditions.iter().any(|found| found.code == Code::ForeignMaster)
+    };
+    hears(&mut world, 2, 150);
+    assert!(is_reported(&mut world));
+    world.held_by(1);
+    assert!(!is_reported(&mut world));
+    hears(&mut world, 1, 90);
+    assert!(is_reported(&mut world));
+}
+
+#[test]
 fn a_probe_from_before_the_grant_does_not_evict_the_holder() {
     let mut world = World::of(&[100, 90]);
     let group = &mut world.groups[0];
