@@ -164,7 +164,8 @@ mod tests {
 
     #[test]
     fn the_short_help_has_few_commands_and_leads_to_the_rest() {
-        let (short, long) = (help(Listing::Common), help(Listing::All));
+        let short = help(Listing::Common);
+        let long = help(Listing::All);
         let lists = |help: &str, name: &str| help.contains(&format!("\n  {name}  "));
         let all: Vec<_> = GROUPS.iter().flat_map(|(_, names)| *names).collect();
         assert!(all.iter().all(|name| lists(&long, name)), "{long}");

@@ -22,7 +22,8 @@ fn the_manuals_commands_add_a_vip_revert_it_and_restore_the_cluster() -> Result<
     let (mut site, added) = (ListedHosts::new()?, IpAddr::from([192, 168, 1, 101]));
     (0..3).try_for_each(|host| site.start(host))?;
     let (old_cluster, _) = site.wait_until_ready(0)?;
-    let (file, changing) = (site.path(0, "cluster.toml"), examples("guides/changing.md", "sh"));
+    let file = site.path(0, "cluster.toml");
+    let changing = examples("guides/changing.md", "sh");
     let read = || fs::read_to_string(&file).expect("the file");
     let first: serde_json::Value =
         serde_json::from_str(&site.cli(0, &["export", "--json"])?).expect("JSON");
