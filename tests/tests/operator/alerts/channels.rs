@@ -131,8 +131,7 @@ fn mail_has_the_hosts_name_and_reaches_each_recipient_that_the_relay_accepts() -
 #[test]
 fn a_slow_receiver_gets_an_alert_once() -> Result<()> {
     let site = AlertingCluster::start()?;
-    let webhook = leasehold_tests::example("reference/notifications.md", "toml", "webhook_alerts");
-    site.apply(&webhook.replace("/webhook", "/webhook/slow"))?;
+    site.apply(&example("webhook").replace("/webhook", "/webhook/slow"))?;
     site.set_broken(true)?;
     site.wait_for("webhook CLUSTER DEGRADED")?;
     site.set_broken(false)?;

@@ -118,7 +118,9 @@ fn put(host: &Host, path: &str, line: &str) -> Result<()> {
 }
 
 fn example(setting: &str) -> String {
-    leasehold_tests::example("guides/alerts.md", "toml", setting)
+    let pages = ["guides/alerts.md", "reference/notifications.md"];
+    let mut all = pages.into_iter().flat_map(|page| leasehold_tests::examples(page, "toml"));
+    all.find(|text| text.contains(setting)).expect(setting)
 }
 
 #[test]
