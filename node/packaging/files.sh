@@ -33,7 +33,7 @@ cp -r node/ansible/leasehold "$root/usr/share/ansible/roles/"
 # These are outside the documentation, which minimal systems do not install.
 sh node/packaging/licenses.sh "$root/usr/share/licenses/leasehold"
 put "$root/usr/share/licenses/leasehold/libraries.txt" $doc/libraries.txt
-cp -r README.md CHANGELOG.md LICENSE docs "$root/$doc/"
+cp -r docs "$root/$doc/"
 rm -r "$root/$doc/docs/book.toml" "$root/$doc/docs/theme"
-# The manual links to these. .ci/build/manual has the same list.
-cp --parents CONTRIBUTING.md node/packaging/compose.yaml node/systemd/leasehold.service proto/proto/control.proto "$root/$doc/"
+# The files outside docs/ that the manual links to.
+xargs cp --parents -t "$root/$doc" <node/packaging/linked-files.txt
