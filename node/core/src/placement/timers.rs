@@ -128,8 +128,7 @@ pub const STATEMENT_FRESH_FOR: Duration = Duration::from_secs(1);
 /// How long a fork is reported after the last statement of the other side.
 pub const RIVAL_LISTED_FOR: Duration = Duration::from_secs(5);
 
-/// The time for `systemctl disable` or `enable`. They reload systemd several times, which is slow on
-/// a small machine.
+/// The time for a call of `systemctl`. A mask reloads systemd, which is slow on a small machine.
 pub const SYSTEMCTL_WITHIN: Duration = Duration::from_secs(60);
 
 /// When a switch is given up once keepalived is disabled, if the directors stop it, and if the

@@ -88,8 +88,12 @@ fn a_failed_switch_restores_keepalived_and_can_be_repeated() -> Result<()> {
     site.shell(0, "systemctl daemon-reload")?;
     changes_nothing(&site, || {
         site.rehearse()?;
+        // A reload of systemd can make keepalived's check scripts time out.
+        let reloads = || site.shell(0, "journalctl _PID=1 | grep -c Reloading");
+        let reloads_before = reloads()?;
         assert_refused(site.migrate("switch"), "on ds1, `systemctl stop keepalived` failed");
         site.wait_for_keepalived(true);
+        assert_eq!(reloads()?, reloads_before);
         site.wait_until_passing();
         Ok(())
     })?;

@@ -82,6 +82,11 @@ async fn output_of(verb: &str) -> anyhow::Result<Output> {
     let shown = format!("`systemctl {verb} {NAME}`");
     let mut command = Command::new("systemctl");
     command.args(verb.split(' ')).arg(NAME).env_remove("NOTIFY_SOCKET");
+    // These only change links. Otherwise they would also reload systemd, three times on Debian, and
+    // a check script that asks systemd meanwhile could time out and make keepalived fail over.
+    if matches!(verb, "disable" | "enable") {
+        command.env("SYSTEMD_OFFLINE", "1");
+    }
     let output = command.stdin(Stdio::null()).kill_on_drop(true).output();
     let output = timeout(SYSTEMCTL_WITHIN, output).await.ok();
     let output = output.with_context(|| format!("{shown} did not end in time"))?;

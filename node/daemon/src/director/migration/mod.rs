@@ -172,7 +172,11 @@ impl MigrationThread {
             drop(stop.await);
         }
         tracing::warn!("the cutover was given up, so keepalived is enabled and started again");
-        match systemctl("enable --now").await {
+        let started = async {
+            systemctl("enable").await?;
+            systemctl("start").await
+        };
+        match started.await {
             // What kept this director from disabling the unit may keep it from enabling it too.
             Err(_) if keepalived_runs() && systemctl("is-enabled").await.is_ok() => Ok(()),
             result => result,
