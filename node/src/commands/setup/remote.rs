@@ -3,6 +3,7 @@
 
 use std::ops::{Deref, DerefMut};
 use std::path::Path;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
@@ -15,7 +16,7 @@ use serde::de::DeserializeOwned;
 use super::agent::{Purpose, Request};
 use super::hosts::WantedHosts;
 use super::package::Package;
-use super::shell::Shell;
+use super::shell::{Answer, Shell};
 use crate::args::NamedHost;
 use crate::commands::wait::POLL_INTERVAL;
 
@@ -30,6 +31,9 @@ const ENTER_WORK_DIRECTORY: &str = "work=$(mktemp -d /var/lib/leasehold-setup.XX
     trap 'rm -rf \"$work\"' EXIT && trap 'exit 1' HUP INT TERM PIPE && cd \"$work\"";
 
 const INSTALLERS: &str = "for name in dpkg rpm tar; do command -v $name || true; done";
+
+/// A stop that takes longer than this is explained.
+const USUAL_STOP: Duration = Duration::from_secs(5);
 
 pub(super) struct Remote {
     pub(super) destination: String,
@@ -152,12 +156,25 @@ impl Remote {
         }
     }
 
+    /// Sends the request, and explains meanwhile if a stop is slow.
+    fn ask(&mut self, request: &Request) -> anyhow::Result<Answer> {
+        let Self { destination, shell, .. } = self;
+        let mut ask = || shell.ask(&serde_json::to_string(request)?);
+        let explain = || {
+            out::note(&format!(
+                "stopping Leasehold on {destination} is slow: systemd waits for the daemon and its \
+                 guard, for about two minutes if one of them hangs"
+            ));
+        };
+        if matches!(request, Request::Stop(_)) { if_slow(USUAL_STOP, explain, ask) } else { ask() }
+    }
+
     /// The agent's result, and what it has printed.
     pub(super) fn call_with_output<T: DeserializeOwned>(
         &mut self,
         request: &Request,
     ) -> anyhow::Result<(T, String)> {
-        let answer = self.shell.ask(&serde_json::to_string(request)?)?;
+        let answer = self.ask(request)?;
         // The parser's message could quote a secret.
         let result: Result<T, String> = serde_json::from_str(&answer.text).map_err(|_| {
             anyhow!("the host has another build of {VERSION}; run the command there")
@@ -223,15 +240,40 @@ pub(super) fn send_all(
     requests: impl Fn(usize, &Remote) -> Vec<Request>,
 ) -> anyhow::Result<()> {
     let all = Vec::from_iter(remotes.iter().enumerate().map(|(nth, remote)| requests(nth, remote)));
-    announce(remotes, doing, &all);
-    on_all(remotes, |nth, remote| all[nth].iter().try_for_each(|own| remote.call(own))).map(drop)
-}
-
-/// Says what is `doing` on the hosts that have any requests in `all`.
-pub(super) fn announce(remotes: &[Remote], doing: &str, all: &[Vec<Request>]) {
-    let busy = remotes.iter().zip(all).filter(|(_, own)| !own.is_empty());
+    let busy = remotes.iter().zip(&all).filter(|(_, own)| !own.is_empty());
     let names = Vec::from_iter(busy.map(|(remote, _)| remote.destination.as_str()));
     if !names.is_empty() {
         out::note(&format!("{doing} on {}", names.join(", ")));
+    }
+    on_all(remotes, |nth, remote| all[nth].iter().try_for_each(|own| remote.call(own))).map(drop)
+}
+
+/// Runs `work`, and calls `explain` meanwhile if that takes longer than `usual`.
+fn if_slow<T>(usual: Duration, explain: impl FnOnce() + Send, work: impl FnOnce() -> T) -> T {
+    let (working, ended) = mpsc::channel::<()>();
+    std::thread::scope(|scope| {
+        scope.spawn(move || {
+            if ended.recv_timeout(usual) == Err(RecvTimeoutError::Timeout) {
+                explain();
+            }
+        });
+        let result = work();
+        drop(working);
+        result
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_slow_stop_is_explained_and_before_it_ends() {
+        let long = Duration::from_secs(60);
+        let (explained, heard) = mpsc::sync_channel(1);
+        if_slow(long, || explained.send(()).unwrap(), || ());
+        assert!(heard.try_recv().is_err());
+        if_slow(Duration::ZERO, || explained.send(()).unwrap(), || heard.recv_timeout(long))
+            .unwrap();
     }
 }

@@ -4,8 +4,6 @@
 //! runs, or while a host has a connection that could send from a VIP.
 
 use std::collections::BTreeMap;
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use leasehold_daemon::support::out;
@@ -16,7 +14,7 @@ use leasehold_node_core::setup::uninstall::{Cluster, Plan, Removal, ServedBy, pl
 use super::agent::{Purpose, Request};
 use super::describe::INDENT;
 use super::hosts::WantedHosts;
-use super::remote::{Remote, Remotes, announce, on_all, send_all};
+use super::remote::{Remote, Remotes, on_all, send_all};
 use super::{DRY_RUN, RUN_AGAIN, advise_to_run_again, backup};
 use crate::args::Uninstall;
 use crate::support::interrupt;
@@ -25,9 +23,6 @@ use crate::support::sheet::{Sheet, Tone};
 
 /// How many VIPs the plan names.
 const VIPS_NAMED: usize = 16;
-
-/// A stop that takes longer than this is explained.
-const USUAL_STOP: Duration = Duration::from_secs(5);
 
 pub(crate) fn uninstall(args: &Uninstall) -> anyhow::Result<()> {
     let wanted = WantedHosts::of_cluster(&args.cluster, &args.off)?;
@@ -152,11 +147,11 @@ fn remove_cluster(
     Plan { removals, probed, .. }: &Plan,
 ) -> anyhow::Result<()> {
     for holds_vips in [false, true] {
-        let stops = removals.iter().map(|removal| {
+        send_all(remotes, "stopping Leasehold", |nth, _| {
+            let removal = &removals[nth];
             let units = removal.units.iter().filter(|_| removal.holds_vips == holds_vips);
             units.cloned().map(Request::Stop).collect()
-        });
-        stop_all(remotes, &Vec::from_iter(stops))?;
+        })?;
     }
     if let Some(name) = first_answering(remotes, probed)? {
         bail!("the port of {name} still answers, so every fence stays; stop what listens there");
@@ -169,36 +164,6 @@ fn remove_cluster(
         let Removal { member, units, .. } = removals[nth].clone();
         let ports = member.into_iter().map(|member| Request::CloseFirewall(member.address));
         ports.chain(units.into_iter().map(Request::DeleteFiles)).collect()
-    })
-}
-
-/// Sends each host its requests in `stops`, and names every host that is slow.
-fn stop_all(remotes: &mut [Remote], stops: &[Vec<Request>]) -> anyhow::Result<()> {
-    announce(remotes, "stopping Leasehold", stops);
-    let stop = |nth: usize, remote: &mut Remote| {
-        let line = format!(
-            "stopping Leasehold on {} is slow: systemd waits for the daemon and its guard, for about \
-             two minutes if one of them hangs",
-            remote.destination
-        );
-        let work = || stops[nth].iter().try_for_each(|request| remote.call(request));
-        if_slow(USUAL_STOP, || out::note(&line), work)
-    };
-    on_all(remotes, stop).map(drop)
-}
-
-/// Runs `work`, and calls `explain` meanwhile if that takes longer than `usual`.
-fn if_slow<T>(usual: Duration, explain: impl FnOnce() + Send, work: impl FnOnce() -> T) -> T {
-    let (working, ended) = mpsc::channel::<()>();
-    std::thread::scope(|scope| {
-        scope.spawn(move || {
-            if ended.recv_timeout(usual) == Err(RecvTimeoutError::Timeout) {
-                explain();
-            }
-        });
-        let result = work();
-        drop(working);
-        result
     })
 }
 
@@ -230,19 +195,4 @@ fn finish(remotes: &mut [Remote], plan: &Plan, hosts: &[Host]) -> anyhow::Result
     let changed = changed.filter(|(_, removal)| plan.cluster.is_some() || removal.removes_program);
     let names = Vec::from_iter(changed.map(|(host, _)| host.destination.as_str())).join(", ");
     out::data(&format!("{}The {what} is removed from {names}.", sheet.text))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_slow_stop_is_explained_and_before_it_ends() {
-        let long = Duration::from_secs(60);
-        let (explained, heard) = mpsc::sync_channel(1);
-        if_slow(long, || explained.send(()).unwrap(), || ());
-        assert!(heard.try_recv().is_err());
-        if_slow(Duration::ZERO, || explained.send(()).unwrap(), || heard.recv_timeout(long))
-            .unwrap();
-    }
 }

@@ -78,7 +78,7 @@ impl Change<'_> {
         let Some(tried) = tried else { return call(false, self.if_revision) };
         let revision = Some(tried.revision);
         let found = result_of(&tried)?;
-        let shown = self.report(&tried, &found);
+        let shown = self.report(&tried, &found)?;
         if self.accept(&found, &shown)? {
             // The question may have been open for long, and its answer covers only what was shown.
             let mut again = result_of(&try_on(revision)?.unwrap_or_default())?;
@@ -116,10 +116,14 @@ impl Change<'_> {
     }
 
     /// What the operator is told between the try and the commit.
-    fn report(&self, tried: &ApplyResponse, found: &PreflightResult) -> Vec<String> {
+    fn report(
+        &self,
+        tried: &ApplyResponse,
+        found: &PreflightResult,
+    ) -> anyhow::Result<Vec<String>> {
         let PreflightResult { removals, warnings, .. } = found.clone();
         let warn = |removal| format!("warning: {removal}, which --keep-serving does not prevent");
-        match (self.is_reviewed, self.ask.is_some() && !self.dry_run) {
+        Ok(match (self.is_reviewed, self.ask.is_some() && !self.dry_run) {
             (false, true) => [warnings, losses_of(found)].concat(),
             (false, false) => warnings.into_iter().chain(removals.iter().map(warn)).collect(),
             // The outcome has it all.
@@ -127,14 +131,14 @@ impl Change<'_> {
             (true, _) => {
                 let ApplyResponse { changed_settings, plan_text, warnings, .. } = tried.clone();
                 // The plan leaves out the timing and the quorum, so it would say that nothing changes.
-                let is_misleading = !changed_settings.is_empty() && print::is_plan_empty(tried);
+                let is_misleading = !changed_settings.is_empty() && print::is_plan_empty(tried)?;
                 let plan =
                     Vec::from_iter((!is_misleading).then(|| plan_text.trim_end().to_owned()));
                 let failures = warnings_of(found);
                 let passed = Vec::from_iter(failures.is_empty().then(|| PASSED.to_owned()));
                 [changed_settings, plan, warnings, failures, removals, passed].concat()
             }
-        }
+        })
     }
 }
 

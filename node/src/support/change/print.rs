@@ -81,7 +81,7 @@ impl Change<'_> {
         };
         let keeps_config = !answer.changed_settings.is_empty()
             && match self.dry_run {
-                true => is_plan_empty(answer),
+                true => is_plan_empty(answer)?,
                 false => summary.is_empty(),
             };
         Ok(match (self.dry_run, changed) {
@@ -97,6 +97,7 @@ impl Change<'_> {
 }
 
 /// Whether a dry run has found no change of the configuration, apart from timing and quorum.
-pub(super) fn is_plan_empty(dry_run: &ApplyResponse) -> bool {
-    serde_json::from_str::<Value>(&dry_run.plan_json).is_ok_and(|plan| plan["changes"] == json!([]))
+pub(super) fn is_plan_empty(dry_run: &ApplyResponse) -> anyhow::Result<bool> {
+    // Not read as a `Plan`, since a newer daemon's moves may have causes that this version lacks.
+    Ok(serde_json::from_str::<Value>(&dry_run.plan_json)?["changes"] == json!([]))
 }
