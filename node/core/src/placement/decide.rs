@@ -148,7 +148,13 @@ impl Round<'_> {
         };
         if let Some(cause) = own.leaves_for {
             let best = board.best(index, |_, rival| own.cannot_serve || rival.is_ready());
-            return best.map_or(Ruling::Stay(Stay::NoSuccessor), |to| Ruling::Move { to, cause });
+            return match best {
+                Some(to) if cause == Cause::Drained && !own.cannot_serve => {
+                    self.move_once_checked(slot, to, cause)
+                }
+                Some(to) => Ruling::Move { to, cause },
+                None => Ruling::Stay(Stay::NoSuccessor),
+            };
         }
         let pin = slot.pin.filter(|pin| board.is_ready(index, *pin));
         let is_free = pin.is_none() || self.placer.has_worsened(board, index, holder);

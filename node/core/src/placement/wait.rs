@@ -16,7 +16,7 @@ use crate::placement::timers::CHECKED_WITHIN;
 pub(super) enum Decision {
     /// The first grant of a new group.
     FirstGrant,
-    /// A move from a holder that still serves, to a director that ranks above it or has the pin.
+    /// A move from a holder that still serves.
     MoveTo(NodeId),
 }
 
@@ -53,7 +53,7 @@ impl Wait {
         now: BootNanos,
     ) -> bool {
         let is_concerned = |director: &&Director<'_>| match self.decision {
-            Decision::MoveTo(pin) if cause == Cause::Moved => director.node == pin,
+            Decision::MoveTo(next) if is_by_operator(cause) => director.node == next,
             Decision::MoveTo(rival) => director.node == rival || slot.holder == Some(director.node),
             Decision::FirstGrant if slot.excludes(director.name) => false,
             Decision::FirstGrant => !director.drained && director.lag == Lag::None,
@@ -78,9 +78,9 @@ impl Wait {
         };
         match self.decision {
             Decision::MoveTo(_) if cause == Cause::Unserviceable => health,
-            // An operator's choice needs no ranking, but a director that has just started binds
+            // An operator's order needs no ranking, but a director that has just started binds
             // nothing until it has listened for other clusters.
-            Decision::MoveTo(_) if cause == Cause::Moved => {
+            Decision::MoveTo(_) if is_by_operator(cause) => {
                 is_current(report.other_clusters_checked)
             }
             Decision::MoveTo(_) => priority,
@@ -93,4 +93,8 @@ impl Wait {
             }
         }
     }
+}
+
+pub(super) fn is_by_operator(cause: Cause) -> bool {
+    matches!(cause, Cause::Moved | Cause::Drained)
 }

@@ -12,6 +12,7 @@ use super::board::Board;
 use super::decide::{Awaited, Hindrance, Ruling, Stay};
 use super::forecast::{Course, FORECAST_ROUNDS, Forecast, ForetoldMove};
 use super::timers::{FAILBACK_ARMED_FOR, FAILBACK_WITHIN};
+use super::wait::is_by_operator;
 use super::{Cause, Clients, Director, PlacementSlot, Placer};
 use crate::observability::events::ms;
 
@@ -269,6 +270,9 @@ fn when(course: &Course, first: &ForetoldMove) -> String {
     match course.awaits {
         _ if first.after.is_zero() => String::new(),
         None | Some(Awaited::Delay) => format!(" in {left}"),
+        Some(Awaited::Checks) if is_by_operator(first.cause) => {
+            format!(" once it has listened for other clusters, or in {left}")
+        }
         Some(Awaited::Checks) => {
             format!(" within {left}, unless pending checks of the configuration change that")
         }

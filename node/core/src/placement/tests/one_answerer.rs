@@ -28,6 +28,22 @@ fn a_move_waits_until_a_director_that_has_just_started_can_bind() {
 }
 
 #[test]
+fn a_drain_waits_for_such_a_director_only_while_the_holder_serves() {
+    let mut world = World::of(&[150, 100]);
+    world.revision = Revision(2);
+    world.held_by(1);
+    world.drain(1);
+    world.report(2).other_clusters_checked = Some(Revision(0));
+    assert_eq!(world.decisions(), []);
+    assert!(world.explain().contains("ds2 once it has listened"), "{}", world.explain());
+    world.report(1).stopping = true;
+    assert!(matches!(world.decisions()[..], [Decision::Handover { to: NodeId(2), .. }]));
+    world.report(1).stopping = false;
+    world.report(2).other_clusters_checked = Some(world.revision);
+    assert_eq!(world.decisions(), handover(2, Cause::Drained));
+}
+
+#[test]
 fn a_director_whose_fence_is_displaced_ranks_below_the_others() {
     let mut world = World::of(&[150, 100]);
     let displaced = Condition::new(Code::FenceDisplaced, "the fence can't stay first");
