@@ -154,7 +154,7 @@ pub struct PlacementSlot<'a> {
     pub cause: Cause,
     /// How long ago the lease last changed holder.
     pub changed_ago: Duration,
-    /// The router outside the cluster that the group must yield to, if any director reports it.
+    /// The router outside the cluster that the group must yield to, if a director reports it.
     pub foreign: Option<Foreign>,
 }
 
@@ -173,15 +173,27 @@ pub enum Foreign {
     Keepalived,
 }
 
-/// The greatest foreign router that any director reports. Only instances with
-/// `foreign_master = yield` count.
-#[must_use]
-pub fn foreign(directors: &[Director<'_>], members: &[(&str, &Instance)]) -> Option<Foreign> {
+/// Whether a director's report of foreign routers counts. `holder` has a running lease.
+///
+/// Only the holder watches for other routers. What a standby reports meanwhile is out of date, and
+/// may be the holder's own first advert, which can arrive before the grant.
+pub(crate) fn watches_for_routers(director: NodeId, holder: Option<NodeId>) -> bool {
+    holder.is_none_or(|holder| holder == director)
+}
+
+/// The greatest foreign router that a [watching](watches_for_routers) director reports. Only
+/// instances with `foreign_master = yield` count.
+pub(crate) fn foreign(
+    directors: &[Director<'_>],
+    members: &[(&str, &Instance)],
+    holder: Option<NodeId>,
+) -> Option<Foreign> {
+    let watching = || directors.iter().filter(|found| watches_for_routers(found.node, holder));
     let yields = |(_, instance): &&(&str, &Instance)| {
         instance.adverts.foreign_master == ForeignMaster::Yield
     };
     let routers = members.iter().filter(yields).filter_map(|(name, _)| {
-        let all = || directors.iter().filter_map(|director| director.report?.foreigners.get(*name));
+        let all = || watching().filter_map(|director| director.report?.foreigners.get(*name));
         let heard = all().filter_map(|router| router.master);
         let master = heard.map(|(address, priority)| Foreign::Master { priority, address }).max();
         master.or_else(|| all().any(|router| router.in_use).then_some(Foreign::Unheard))

@@ -92,7 +92,11 @@ impl<'a> PlacementInput<'a> {
             .map(|(unit, group, lease)| PlacementSlot {
                 foreign: placement::keepalived(self.state, &directors, &unit.members)
                     .filter(|_| self.over.contains(&group))
-                    .max(placement::foreign(&directors, &unit.members)),
+                    .max(placement::foreign(
+                        &directors,
+                        &unit.members,
+                        lease.holder.filter(|_| !self.over.contains(&group)),
+                    )),
                 group,
                 name: unit.name,
                 owner: self.state.shares.get(unit.name).and_then(|shares| {

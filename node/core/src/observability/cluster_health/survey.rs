@@ -15,6 +15,7 @@ use crate::observability::margin::{DirectorMargin, Loss, Takeover, missed_voter}
 use crate::observability::real_servers::is_expected_down;
 use crate::placement::{
     Candidacy, Clients, Director, Foreign, Lag, PlacementSlot, member_conditions,
+    watches_for_routers,
 };
 
 /// `slots` has each group with its candidacies, in the order of `directors`, and with its successors.
@@ -313,9 +314,7 @@ fn unranked(
         None => Condition::new(Code::ForeignMaster, why),
     };
     let masters = slot.members.iter().filter_map(|(name, _)| report.foreigners.get(*name)?.master);
-    // Only the holder watches for other routers. What a standby reports meanwhile is out of date, and
-    // may be the holder's own first advert, which can arrive before the grant.
-    let watches = holds || slot.holder.is_none() || slot.over;
+    let watches = watches_for_routers(director.node, slot.holder.filter(|_| !slot.over));
     conditions.extend(masters.filter(|_| watches).map(|(address, priority)| {
         let why =
             format!("another VRRP router, at {address}, sends adverts with priority {priority}");

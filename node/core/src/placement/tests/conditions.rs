@@ -323,6 +323,18 @@ fn an_advert_that_a_standby_heard_before_the_grant_is_no_foreign_master() {
 }
 
 #[test]
+fn a_holder_does_not_yield_to_its_own_advert_that_a_standby_reports() {
+    let mut world = World::of(&[150, 100]);
+    world.groups[0].instance.adverts.foreign_master = ForeignMaster::Yield;
+    world.held_by(1);
+    quiet(&mut world, 1);
+    hears(&mut world, 2, 150);
+    assert!(!world.explain().contains("is master"), "{}", world.explain());
+    hears(&mut world, 1, 150);
+    assert!(world.explain().contains("is master"), "{}", world.explain());
+}
+
+#[test]
 fn a_probe_from_before_the_grant_does_not_evict_the_holder() {
     let mut world = World::of(&[100, 90]);
     let group = &mut world.groups[0];

@@ -169,7 +169,11 @@ impl World {
                 paused: self.state.is_paused(&group.members()),
                 cause: group.cause,
                 changed_ago: Duration::from_secs(180),
-                foreign: foreign(&directors, &group.members()),
+                foreign: foreign(
+                    &directors,
+                    &group.members(),
+                    group.holder.filter(|_| !group.over),
+                ),
             })
             .collect();
         f(&mut self.placer, &directors, &slots)
