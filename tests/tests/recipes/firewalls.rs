@@ -1,6 +1,7 @@
-//! The recipes behind firewalld and ufw. `.ci/system/guest` runs those for LVS with IPVS too.
+//! The recipes behind a firewall. `.ci/system/guest` runs those for LVS with IPVS too.
 
-use leasehold_lab::{Host, Result};
+use leasehold_lab::{Host, Result, site, until};
+use leasehold_tests::example;
 use leasehold_tests::recipes::Recipe;
 use leasehold_tests::recipes::firewall::{Firewall, Kind, serves_behind};
 
@@ -12,6 +13,29 @@ fn haproxy_behind_firewalld() -> Result<()> {
 #[test]
 fn haproxy_behind_ufw() -> Result<()> {
     serves_behind("haproxy", Kind::Ufw)
+}
+
+#[test]
+fn haproxy_behind_an_nftables_chain_that_drops() -> Result<()> {
+    let mut recipe = Recipe::unconfigured("haproxy", "web", site::profile())?;
+    let follow = |recipe: &Recipe, port| {
+        let block = example("guides/firewalls.md", "sh", port);
+        let mut lines = block.lines().filter(|line| line.starts_with("nft"));
+        lines.try_for_each(|line| recipe.host(0).run("sh", &["-ec", line]).map(drop))
+    };
+    let chain = "table inet filter { chain input { type filter hook input priority 0; \
+                 policy drop; iif lo accept; }; }";
+    recipe.host(0).run("nft", &[chain])?;
+    follow(&recipe, "dport 7400")?;
+    until("the members to reconnect", site::LATER, || recipe.cluster.cli(0, &["wait"]).ok())?;
+
+    let _proxies = recipe.haproxy()?;
+    recipe.configure(&recipe.file_preferring_first().replace("client_check = 80", ""))?;
+    recipe.wait_for_holder(Some(1))?;
+    assert!(recipe.request().is_err());
+    follow(&recipe, "dport 80 ")?;
+    assert_eq!(recipe.wait_for_service(None, "w1")?, 0);
+    recipe.assert_one_answerer()
 }
 
 #[test]

@@ -218,7 +218,9 @@ impl Voters {
             }
             None if let Some((peer, spare)) = self.lost_peer() => spare.remedy(peer),
             None if !self.silent.is_empty() => {
-                "start or reconnect a majority of the voters. If they are lost for good".to_owned()
+                "start or reconnect a majority of the voters; if they run, check every member's \
+                 firewall. If they are lost for good"
+                    .to_owned()
             }
             Some(Rollback::EntriesMissing { .. }) | None => return None,
         })
