@@ -108,6 +108,17 @@ pub(super) fn judge(run: &Run) -> Judged {
     Judged::by(violations, &doubts, table)
 }
 
+/// Removes those limits of the `excused` kinds of fault that an outage has exceeded. A slow test
+/// machine can only lengthen an outage, so a limit that was met all the same is still judged.
+pub fn drop_excused_limits(run: &mut Run, excused: impl Fn(&str) -> bool) {
+    for outage in outages(run).iter().filter(|outage| !outage.event.is_heal) {
+        let limit_ns = outage.event.limit_ns(&run.setup.limits);
+        if excused(&outage.event.kind) && limit_ns.is_some_and(|limit| outage.length_ns() > limit) {
+            run.setup.limits.after_fault_ns.remove(&outage.event.kind);
+        }
+    }
+}
+
 /// One row for each event, VIP and observer. Uses the echo observers if there are any, and
 /// otherwise the ARP and neighbour discovery observers.
 #[must_use]
@@ -310,6 +321,20 @@ mod tests {
         let rows = outages(&run);
         assert!(rows.iter().filter(|row| row.event.kind == "kill").all(|row| !row.event.alone));
         assert!(matches!(judge(&run).verdict, Verdict::Unknown(Doubt::NothingToJudge(_))));
+    }
+
+    #[test]
+    fn a_slow_machine_removes_only_a_limit_that_was_exceeded() {
+        let verdict = |limit_ms: Nanos, is_excused| {
+            let mut run = run_back_at(1_200);
+            let after_fault_ns = BTreeMap::from([("kill".to_owned(), limit_ms * MS)]);
+            run.setup.limits = Limits { after_heal_ns: None, after_fault_ns };
+            drop_excused_limits(&mut run, |_| is_excused);
+            judge(&run)
+        };
+        assert_eq!(verdict(300, true).verdict, Verdict::Valid);
+        assert!(matches!(verdict(100, true).verdict, Verdict::Unknown(Doubt::NothingToJudge(_))));
+        assert_eq!(violations(&verdict(100, false)).len(), 1);
     }
 
     #[test]

@@ -31,7 +31,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::history::{Final, Folder, FolderError, Nanos, Observations, Op, Setup};
 
-pub use availability::{Event, Outage, outages};
+pub use availability::{Event, Outage, drop_excused_limits, outages};
 pub use calls::{Call, calls};
 pub use faults::{Span, spans};
 pub use forks::{YIELDS_WITHIN, without_losers};

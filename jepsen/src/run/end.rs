@@ -29,6 +29,10 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 /// Timeout for VIPs to reach their preferred directors, and for reading a member's state.
 const SETTLED_WITHIN: Duration = Duration::from_secs(30);
 
+/// A test machine that delays a thread for longer than this is too slow for one-second leases, so
+/// an outage over its limit is no violation.
+const LATE_NS: u64 = 300_000_000;
+
 /// How long the cluster took to recover after the last heal, or why it did not recover.
 pub(super) struct Recovery(pub(super) Result<Duration, String>);
 
@@ -192,7 +196,13 @@ pub(super) fn judge(
         real_servers: seen.real_servers,
         ..Observations::default()
     };
-    let run = Run { setup: testbed.setup.clone(), history, observations, end };
+    let mut run = Run { setup: testbed.setup.clone(), history, observations, end };
+    // A late test machine may itself have caused outages. Safety is checked all the same.
+    if active.late_ns > LATE_NS {
+        run.setup.limits.after_heal_ns = None;
+    }
+    let was_late = |kind: &str| active.late_during_ns.get(kind).is_some_and(|ns| *ns > LATE_NS);
+    check::drop_excused_limits(&mut run, was_late);
     report.judged = check::all(&run);
     let wanderer = Observations {
         neighbours: BTreeMap::from([("client".to_owned(), wandering.clone())]),

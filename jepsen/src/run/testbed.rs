@@ -50,10 +50,6 @@ pub(super) const ERROR_BOUND_NS: u64 = 1_000_000;
 /// machine.
 const AFTER_HEAL_NS: u64 = 30_000_000_000;
 
-/// Outages are not judged if the test machine delays a thread for longer than this. Such a machine
-/// is too slow for one-second leases.
-const LATE_NS: u64 = 300_000_000;
-
 /// The cluster's timing profile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Profile {
@@ -272,15 +268,6 @@ impl Testbed {
             }
         }
         self.setup.refused = self.recorder.refused();
-        // A late test machine may itself have caused outages. Remove the outage limits that its
-        // delays could break, but still check safety.
-        let Limits { after_heal_ns, after_fault_ns } = &mut self.setup.limits;
-        if active.late_ns > LATE_NS {
-            *after_heal_ns = None;
-        }
-        after_fault_ns.retain(|kind, _| {
-            active.late_during_ns.get(kind).is_none_or(|late_ns| *late_ns <= LATE_NS)
-        });
         end::judge(settings, &self, &active, seen, rest, last)
     }
 
