@@ -113,12 +113,11 @@ fn the_outage_of_a_dead_voter_shows_on_the_standby_and_is_recorded_whole() -> Re
     cluster.power_on(0)?;
     cluster.run(0)?;
     observer.wait_for(VIP, None, SOON)?;
-    let event = wait_for_recorded_outage(
-        &cluster,
-        1,
-        "down for at most",
-        longest_outage(&observer.stop()?),
-    )?;
+    // The event's cause varies: the voter may notice its lost link just before it is killed, and
+    // grant a lease to the standby, which then expires.
+    let event =
+        wait_for_recorded_outage(&cluster, 1, "down for", longest_outage(&observer.stop()?))?;
+    assert_eq!(event["precision"], "about");
     let seconds = event["silent_ms"].as_f64().expect("an outage") / 1000.0;
     wait_for_metric(
         &cluster,
