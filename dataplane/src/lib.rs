@@ -4,7 +4,7 @@
 //! combines the fence, addresses and announcements. Everything runs on a current-thread runtime.
 //!
 //! The modules are listed by rank, highest first, with an empty line between two ranks. A module
-//! uses only modules of lower rank. `tests/tests/tidy.rs` checks that rule here, and in every module
+//! uses only modules of lower rank. `tests/tests/tidy` checks that rule here, and in every module
 //! whose comment refers to this file.
 
 pub mod balancer;
