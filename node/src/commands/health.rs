@@ -20,7 +20,7 @@ const UNKNOWN: u8 = 3;
 pub(crate) fn health(target: &Target, output: Output) -> ExitCode {
     let (text, code) = describe(target, output).unwrap_or_else(|error| {
         let mut sheet = Sheet::for_stdout();
-        let headline = unknown(&error);
+        let headline = format!("UNKNOWN: {error:#}");
         sheet.line(Tone::Warning, &headline);
         let json = serde_json::json!({"verdict": "unknown", "headline": headline});
         (if output.json { json.to_string() } else { sheet.text }, UNKNOWN)
@@ -42,20 +42,12 @@ fn describe(target: &Target, output: Output) -> anyhow::Result<(String, u8)> {
 }
 
 pub(crate) fn of_status(status: &Status) -> anyhow::Result<&ClusterHealth> {
-    let health = status.health.as_ref();
-    health.context("the daemon runs an older version, which does not report the health; restart it")
-}
-
-fn unknown(error: &anyhow::Error) -> String {
-    format!("UNKNOWN: {error:#}")
+    status.health.as_ref().context("the daemon does not report the health")
 }
 
 /// Adds the verdict, and the worst conditions up to `limit`.
 pub(crate) fn render(sheet: &mut Sheet, status: &Status, limit: usize) {
-    let health = match of_status(status) {
-        Ok(health) => health,
-        Err(error) => return sheet.line(Tone::Warning, &unknown(&error)),
-    };
+    let Some(health) = &status.health else { return };
     sheet.line(tone(health.verdict), &health.headline);
     let shown = || health.conditions.iter().take(limit);
     let width = shown().map(|condition| condition.label().len()).max().unwrap_or(0);

@@ -21,7 +21,7 @@ pub(crate) fn ok_to_stop(target: &Target, args: OkToStop) -> anyhow::Result<()> 
     let OkToStop { mut node, wait, timeout, output } = args;
     let until = Instant::now() + if wait { timeout } else { SETTLES_WITHIN };
     let (objections, warnings) = loop {
-        let (objections, warnings) = match fetch(target) {
+        let (objections, warnings) = match show::fetch(target) {
             Ok(status) => {
                 let node = node.get_or_insert_with(|| status.own_name().to_owned());
                 (judge(&status, node)?, status.warnings_for_stop(node))
@@ -53,12 +53,6 @@ pub(crate) fn ok_to_stop(target: &Target, args: OkToStop) -> anyhow::Result<()> 
             bail!("do not stop {name}: {first} (--json lists {} more)", rest.len())
         }
     }
-}
-
-fn fetch(target: &Target) -> anyhow::Result<Status> {
-    let status = show::fetch(target)?;
-    ensure!(status.health.is_some(), "the daemon's version is too old to tell");
-    Ok(status)
 }
 
 fn judge(status: &Status, node: &str) -> anyhow::Result<Vec<Objection>> {

@@ -42,9 +42,10 @@ pub(crate) fn timing(target: &Target, args: &Timing) -> anyhow::Result<()> {
 
 pub(crate) fn measure(target: &Target) -> anyhow::Result<String> {
     let request = SurveyRequest { local: false };
-    Ok(target
-        .ask(async |mut client| with_elapsed_time("measuring", client.survey(request)).await)?
-        .json)
+    let answer = target.ask(async |mut client| {
+        with_elapsed_time("measuring", client.measure_timing(request)).await
+    });
+    Ok(answer?.json)
 }
 
 fn describe(timing: &status::Timing) -> String {

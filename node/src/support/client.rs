@@ -179,8 +179,6 @@ fn with_advice(status: &tonic::Status, verify_with: Option<&str>) -> String {
         && Advice::CheckOutcome.is_in(status)
     {
         message += &format!("; {}", verify(command));
-    } else if status.code() == Code::Unimplemented {
-        return "the daemon runs an earlier version than this command; upgrade it first".to_owned();
     }
     message
 }

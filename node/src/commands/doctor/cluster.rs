@@ -5,13 +5,9 @@ use leasehold_node_core::observability::cluster_health::{HealthVerdict, ListedCo
 use leasehold_node_core::observability::status::Status;
 
 use super::{Finding, Verdict};
-use crate::commands::health;
 
 pub(super) fn examine(status: &Status) -> Vec<Finding> {
-    let health = match health::of_status(status) {
-        Ok(health) => health,
-        Err(error) => return vec![Finding::warning("cluster", error.to_string())],
-    };
+    let Some(health) = &status.health else { return Vec::new() };
     // The conditions carry the failures, so that the error line names a cause.
     let verdict = if health.verdict == HealthVerdict::Ok { Verdict::Ok } else { Verdict::Warning };
     let headline = Finding::new(verdict, "cluster", &health.headline);

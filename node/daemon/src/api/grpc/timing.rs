@@ -20,9 +20,7 @@ impl ControlService {
             true => self.timing.measure_here().await,
             false => self.timing.measure_all().await,
         };
-        let profile = survey.recommended();
-        // `bears` is the old name of `recommended`.
-        let json = json!({ "recommended": profile, "bears": profile, "members": survey.members });
+        let json = json!({ "recommended": survey.recommended(), "members": survey.members });
         Ok(Response::new(SurveyResponse { json: json.to_string() }))
     }
 

@@ -15,7 +15,7 @@ const FETCHED_WITHIN: Duration = Duration::from_millis(300);
 const FETCHED_FROM_LIVE_LEADER_WITHIN: Duration = Duration::from_secs(2);
 
 impl View {
-    /// Gets the preview from the leader. `None` if there is no leader, or it is slow or too old.
+    /// Gets the preview from the leader. `None` if there is no leader, or it is slow.
     pub(crate) async fn fetch_failover_preview(&self) -> Option<FailoverPreview> {
         let until = Instant::now() + FETCHED_FROM_LIVE_LEADER_WITHIN;
         loop {
@@ -46,9 +46,7 @@ impl View {
         let fetch = async {
             let leader =
                 self.peers.connect(leadership.leader?, leadership.leader_address.as_ref()?);
-            // `Outlook` is the old name of `FailoverPreview`, and the only one that older leaders
-            // know.
-            let answer = leader.await.ok()?.outlook(OutlookRequest {}).await.ok()?;
+            let answer = leader.await.ok()?.failover_preview(OutlookRequest {}).await.ok()?;
             serde_json::from_str(&answer.into_inner().json).ok()
         };
         tokio::time::timeout(limit, fetch).await.ok()?

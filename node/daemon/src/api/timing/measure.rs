@@ -48,8 +48,7 @@ impl ClusterTiming {
 
     async fn measure_remote(&self, node: NodeId, member: &Member) -> Option<MemberMeasurement> {
         let mut client = self.peers.connect(node, &member.address).await.ok()?;
-        // `Survey` is the old name of `MeasureTiming`, and the only one that older members know.
-        let answer = client.survey(SurveyRequest { local: true }).await.ok()?;
+        let answer = client.measure_timing(SurveyRequest { local: true }).await.ok()?;
         let survey: TimingMeasurement = serde_json::from_str(&answer.get_ref().json).ok()?;
         survey.members.into_values().next()?
     }

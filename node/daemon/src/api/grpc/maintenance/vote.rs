@@ -1,8 +1,7 @@
 //! Waits for a single vote, as in a pair, to follow the VIPs.
 
-use leasehold_node_core::quorum::votes::share_a_vote;
 use leasehold_node_lease::membership::settle_time;
-use leasehold_node_lease::view::{has_few_voters, is_vote_moving};
+use leasehold_node_lease::view::has_few_voters;
 use tonic::Status;
 
 use crate::api::grpc::control::ControlService;
@@ -29,14 +28,7 @@ impl ControlService {
     }
 
     async fn has_vote_arrived(&self) -> bool {
-        // This member's own state counts too, because an older leader reports no moves.
-        let state = self.state();
-        let limit = self.raft.reply_limit();
-        !(share_a_vote(&state) && is_vote_moving(&self.raft, &state))
-            && self
-                .view
-                .fetch_failover_preview_within(limit)
-                .await
-                .is_some_and(|preview| !preview.moving)
+        let preview = self.view.fetch_failover_preview_within(self.raft.reply_limit()).await;
+        preview.is_some_and(|preview| !preview.moving)
     }
 }
