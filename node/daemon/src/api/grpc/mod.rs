@@ -19,7 +19,7 @@ mod wait;
 // The command line shares limits, checks and the editing code with the daemon.
 pub use config::edit;
 pub use config::history::export;
-pub use config::safeguards::{REMEDY, refusal};
+pub use config::safeguards::{REMEDY, refusal, with_current_remedy};
 pub use transport::serve;
 
 type Reply<T> = tonic::Result<tonic::Response<T>>;

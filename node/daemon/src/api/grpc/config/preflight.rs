@@ -10,10 +10,12 @@ use anyhow::{Context, anyhow};
 use futures::future::join_all;
 use leasehold_model::{Change, Config, NodeId, Revision, Role};
 use leasehold_node_core::changes::plan::{AllFindings, Findings};
+use leasehold_node_core::lease::renewals::Liveness;
 use leasehold_node_core::placement::timers::PREFLIGHT_WITHIN;
 use leasehold_proto::control::{PreflightRequest, PreflightResponse};
 use leasehold_raft::identity::Caller;
 use leasehold_raft::state::{State, WITNESS_REFUSAL};
+use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
@@ -68,10 +70,10 @@ impl ConfigService {
             calls.push(async move {
                 let found = match node == self.view.node {
                     true => self.try_here(config).await,
-                    false => tokio::select! {
-                        found = self.try_on(node, &member.address, state.revision, changes) => found,
-                        true = self.falls_silent(node) => Err(Unreachable.into()),
-                    },
+                    false => {
+                        let call = self.try_on(node, &member.address, state.revision, changes);
+                        unless_silent(node, self.raft.liveness(), call).await
+                    }
                 };
                 (node, found)
             });
@@ -94,11 +96,6 @@ impl ConfigService {
             warnings.push(format!("warning: {why}"));
         }
         Ok((all, warnings))
-    }
-
-    /// The renewals show a dead director long before a call to it fails.
-    async fn falls_silent(&self, node: NodeId) -> bool {
-        self.raft.liveness().wait_for(|liveness| liveness.silent.contains(&node)).await.is_ok()
     }
 
     async fn try_on(
@@ -167,16 +164,42 @@ impl ConfigService {
     }
 }
 
+/// The renewals show a dead director long before a call to it fails.
+async fn unless_silent(
+    node: NodeId,
+    mut liveness: watch::Receiver<Liveness>,
+    call: impl Future<Output = anyhow::Result<Findings>>,
+) -> anyhow::Result<Findings> {
+    let falls_silent = async { liveness.wait_for(|all| all.silent.contains(&node)).await.is_ok() };
+    tokio::select! {
+        found = call => found,
+        true = falls_silent => Err(Unreachable.into()),
+    }
+}
+
 fn is_director(state: &State, caller: Option<&Caller>) -> bool {
     matches!(caller, Some(Caller::Node(node)) if state.role_of(*node) == Some(Role::Director))
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
     use leasehold_raft::identity::Rights;
 
     use super::super::checks::addresses::tests::state;
     use super::*;
+
+    #[test]
+    fn the_wait_for_a_director_ends_with_an_excuse_once_that_director_is_silent() {
+        let (liveness, watched) = watch::channel(Liveness::default());
+        let mut wait = Box::pin(unless_silent(NodeId(2), watched, std::future::pending()));
+        let mut after_silence_of = |node| {
+            liveness.send_modify(|all| all.silent.extend([NodeId(node)]));
+            wait.as_mut().now_or_never()
+        };
+        assert!(after_silence_of(3).is_none());
+        assert!(after_silence_of(2).unwrap().is_err_and(|error| error.is::<Unreachable>()));
+    }
 
     #[test]
     fn both_the_certificate_and_the_membership_must_be_those_of_a_director() {

@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
-use leasehold_model::{RefusalCode, Revision};
+use leasehold_model::{Config, RefusalCode, Revision};
 use leasehold_node_core::changes::plan::needs_preflight;
 use leasehold_proto::control::{ApplyResponse, PreflightResult};
 use leasehold_proto::refusal::with_code;
 use leasehold_raft::state::State;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 use tonic::{Code, Status};
 
 use super::apply::Attempt;
@@ -62,10 +62,7 @@ impl ConfigService {
         mut proposal: Proposal,
         redo: impl FnOnce(Arc<State>) -> F,
     ) -> Attempt {
-        let _turn = match needs_preflight(&base.config, &proposal.config) {
-            true => TURNS.acquire().await.ok(),
-            false => None,
-        };
+        let _turn = take_turn(&base.config, &proposal.config).await;
         let mut tried = None;
         if self.state().revision == base.revision {
             match self.ensure_keeps_serving(&base, &proposal).await {
@@ -101,6 +98,11 @@ impl ConfigService {
     }
 }
 
+/// A change with nothing to try needs no turn.
+async fn take_turn(before: &Config, after: &Config) -> Option<SemaphorePermit<'static>> {
+    if needs_preflight(before, after) { TURNS.acquire().await.ok() } else { None }
+}
+
 pub(super) fn refuse_outages(tried: &PreflightResult) -> Result<(), Status> {
     let why = (!tried.outages.is_empty()).then(|| refusal(&tried.outages, REMEDY));
     refuse_as(RefusalCode::Outage, why)
@@ -128,17 +130,33 @@ pub fn refusal(outages: &[String], remedy: &str) -> String {
     format!("{}; nothing was changed; {remedy}", lines.join("; "))
 }
 
-/// A leader with 0.6.0 refuses an outage without a code, and with a remedy that no longer works.
-pub(super) fn with_current_remedy(status: Status) -> Status {
+/// A daemon with 0.6.0 refuses an outage without a code, and with a remedy that no longer works.
+#[must_use]
+pub fn with_current_remedy(status: Status) -> Status {
     let Some(why) = status.message().strip_suffix(REMEDY_OF_0_6_0) else { return status };
     with_code(RefusalCode::Outage, Status::failed_precondition(format!("{why}{REMEDY}")))
 }
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+    use leasehold_node_config::document;
     use leasehold_proto::refusal::code_of;
 
     use super::*;
+
+    #[test]
+    fn a_third_validation_waits_for_a_turn_but_a_change_with_nothing_to_try_does_not() {
+        let before = Config::default();
+        let after = document::parse_toml("", "[script.chk]\nscript = '/bin/true'").0.unwrap();
+        let turn = || take_turn(&before, &after);
+        let running = [(); 2].map(|()| turn().now_or_never().flatten().unwrap());
+        let mut third = Box::pin(turn());
+        assert!(third.as_mut().now_or_never().is_none());
+        assert!(take_turn(&before, &before).now_or_never().is_some());
+        drop(running);
+        assert!(third.now_or_never().flatten().is_some());
+    }
 
     #[test]
     fn the_refusal_of_an_older_leader_reads_like_that_of_this_version() {
