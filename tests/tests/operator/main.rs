@@ -4,6 +4,7 @@ mod alerts;
 mod api;
 mod arbiter_script;
 mod arbiter_setting;
+mod blocking_check;
 mod bundle;
 mod conditions;
 mod demo;

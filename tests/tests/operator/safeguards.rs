@@ -4,8 +4,9 @@ use std::net::TcpListener;
 
 use leasehold_lab::Result;
 use leasehold_lab::cluster::{Cluster, SOON, instance};
-use leasehold_tests::{Folder, INSTANCE, serving};
+use leasehold_tests::{INSTANCE, serving};
 
+use super::blocking_check::BlockingCheck;
 use super::keep_serving::said;
 
 const POOL: &str = "192.168.1.100:80";
@@ -191,18 +192,16 @@ fn a_holder_that_has_just_died_blocks_no_change_and_a_weight_asks_no_director() 
 
 #[test]
 fn a_change_during_a_slow_validation_neither_waits_nor_is_lost() -> Result<()> {
-    let ((cluster, _), folder) = (serving()?, Folder::readable());
-    let begun = folder.join("begun");
-    let go = folder.join("go");
-    let check = format!("#!/bin/sh\ntouch {begun:?}\nuntil test -e {go:?}; do sleep 0.1; done\n");
-    let check = format!("script={}", folder.program("check", &check).display());
-    cluster.cli(0, &["script", "add", "chk", &check, "user=root", "interval_ms=600000"])?;
+    let (cluster, _) = serving()?;
+    let check = BlockingCheck::new();
+    let script = format!("script={}", check.program.display());
+    cluster.cli(0, &["script", "add", "chk", &script, "user=root", "interval_ms=600000"])?;
     let slow = ["instance", "set", INSTANCE, "track_script+=chk"];
     let slow = cluster.member_cli(0).run_in_background(&slow);
-    cluster.wait_for("the validation", |_| begun.exists().then_some(()))?;
+    cluster.wait_for("the validation", |_| check.has_begun().then_some(()))?;
     cluster.cli(1, &["instance", "set", INSTANCE, "advert_int_ms=2000"])?;
     assert!(!cluster.cli(1, &["export"])?.contains("track_script"));
-    std::fs::write(go, "").expect("a file");
+    check.let_pass();
     slow.result(SOON).expect("a result")?;
     expect(&cluster, "instance list", None, &["advert_int_ms=2000", "track_script"])
 }

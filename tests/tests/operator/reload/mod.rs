@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::{Result, Returns, Signal, find_binary, now_ns};
-use leasehold_tests::{Folder, INSTANCE, assert_outages_below};
+use leasehold_tests::{INSTANCE, assert_outages_below};
+
+use super::blocking_check::BlockingCheck;
 
 const FILE: &str = "/etc/leasehold/cluster.toml";
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
@@ -160,6 +162,19 @@ fn a_file_that_is_corrected_after_a_rollback_reloads() -> Result<()> {
 }
 
 #[test]
+fn only_a_forced_reload_repeats_a_value_that_a_script_has_taken_back() -> Result<()> {
+    let cluster = serving()?;
+    for setting in ["virtual_router_id=89", "virtual_router_id=88"] {
+        cluster.cli(0, &["instance", "set", INSTANCE, setting])?;
+    }
+    edit(&cluster, 0, "= 88", "= 89");
+    assert_fails(cluster.cli(0, &["reload"]), &["rolled back", "`leasehold reload --force`"]);
+    cluster.cli(0, &["reload", "--force"])?;
+    assert!(cluster.cli(1, &["export"])?.contains("virtual_router_id = 89"));
+    Ok(())
+}
+
+#[test]
 fn a_backup_restores_timing_quorum_and_configuration_on_empty_hosts() -> Result<()> {
     let mut cluster = serving()?;
     edit(&cluster, 0, "[cluster]\n", "[cluster]\ntiming = \"1200ms\"\nquorum = \"fixed\"\n");
@@ -209,22 +224,21 @@ fn check_judges_members_and_configuration_together() -> Result<()> {
 
 #[test]
 fn a_reload_follows_a_leader_that_changes_during_its_try() -> Result<()> {
-    let (cluster, folder) = (serving()?, Folder::readable());
-    let (begun, go) = (folder.join("begun"), folder.join("go"));
-    let check = format!("#!/bin/sh\ntouch {begun:?}\nuntil test -e {go:?}; do sleep 0.1; done\n");
-    let check = folder.program("check", &check);
+    let cluster = serving()?;
+    let check = BlockingCheck::new();
     let tracked = format!(
-        "track_script.chk = -1\n[script.chk]\nscript = {check:?}\nuser = \"root\"\n\
-         interval_ms = 600000\n"
+        "track_script.chk = -1\n[script.chk]\nscript = {:?}\nuser = \"root\"\n\
+         interval_ms = 600000\n",
+        check.program
     );
     write(&cluster, 0, &(read(&cluster, 0) + &tracked));
     let reload = cluster.member_cli(0).run_in_background(&["reload"]);
     let leader = cluster.wait_for("the try", |this| {
-        let status = if begun.exists() { this.status(0)? } else { return None };
+        let status = if check.has_begun() { this.status(0)? } else { return None };
         status["cluster"]["leader"].as_str().map(str::to_owned)
     })?;
     cluster.cli(0, &["member", "demote", &leader])?;
-    fs::write(go, "").expect("a file");
+    check.let_pass();
     reload.result(SOON).expect("a result")?;
     assert_eq!(revisions(&cluster)?, 2);
     Ok(())

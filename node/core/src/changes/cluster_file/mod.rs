@@ -79,6 +79,8 @@ pub enum Comparison {
     Diverged,
     /// The file has changed, but still has some of a change that was rolled back.
     RolledBack,
+    /// The same, but the file undoes nobody's change. A forced reload applies it.
+    Repeats,
     NeverMatched,
     /// The file is untouched, but the history is too short to show whether it has ever matched.
     Unknown,
@@ -169,18 +171,22 @@ impl LastMatch {
             config: file.config.as_ref().and(matched.config.clone()),
             settings: matched.settings.limited_to(file.settings),
         };
+        if matched == *file {
+            return Comparison::Outdated;
+        }
+        if matched.config.is_none() && file.config.is_some() && state.revision.0 > 0 {
+            return Comparison::NeverMatched;
+        }
+        let undoes_nothing =
+            matched.matches(state, running) || file.keeps_changes(&matched, state, running);
         // This edit was applied on another host and then rolled back.
         let was_undone = |applied| self.revision < applied && applied < state.revision;
-        if matched == *file {
-            Comparison::Outdated
-        } else if matched.config.is_none() && file.config.is_some() && state.revision.0 > 0 {
-            Comparison::NeverMatched
-        } else if file.find_in(state).is_some_and(was_undone) {
+        if file.find_in(state).is_some_and(was_undone) {
             self.missed = Some(Contents { config: file.config.clone(), ..matched });
-            Comparison::Diverged
+            if undoes_nothing { Comparison::Repeats } else { Comparison::Diverged }
         } else if self.repeats_rolled_back(file, state) {
-            Comparison::RolledBack
-        } else if matched.matches(state, running) || file.keeps_changes(&matched, state, running) {
+            if undoes_nothing { Comparison::Repeats } else { Comparison::RolledBack }
+        } else if undoes_nothing {
             Comparison::Edited
         } else {
             Comparison::Diverged

@@ -5,7 +5,7 @@ use leasehold_node_config::document;
 use leasehold_raft_core::state::{Command, Entry, Note, REVISIONS_KEPT};
 
 use super::Comparison::{
-    Diverged, Edited, Matches, NeverMatched, NewDefaults, Outdated, RolledBack,
+    Diverged, Edited, Matches, NeverMatched, NewDefaults, Outdated, Repeats, RolledBack,
 };
 use super::*;
 
@@ -70,7 +70,7 @@ fn a_late_reload_does_not_repeat_an_edit_that_was_rolled_back() {
     host.apply(2);
     host.apply(1);
     assert_eq!(host.compare(&file(1)), Matches);
-    assert_eq!([2, 3].map(|version| host.compare(&file(version))), [Diverged, Edited]);
+    assert_eq!([2, 3].map(|version| host.compare(&file(version))), [Repeats, Edited]);
     host.compare(&file(2));
     assert_eq!(host.last_match.unwrap().base(), Some(&file(2)));
 }
@@ -89,7 +89,7 @@ fn a_file_that_is_corrected_after_a_rollback_is_an_edit() {
     host.apply(1);
     let files = [file(2), with_priority(2), file(3), with_priority(2), file(2)];
     let found = files.map(|file| host.compare(&file));
-    assert_eq!(found, [Outdated, RolledBack, Edited, RolledBack, Diverged]);
+    assert_eq!(found, [Outdated, RolledBack, Edited, Repeats, Repeats]);
 }
 
 #[test]
@@ -107,7 +107,23 @@ fn a_file_that_missed_the_rolled_back_change_does_not_bring_it_back_with_another
     let mut host = Host::after([1]);
     host.compare(&file(1));
     [2, 1].into_iter().for_each(|version| host.apply(version));
-    assert_eq!([2, 1].map(|version| host.compare(&with_priority(version))), [RolledBack, Edited]);
+    assert_eq!([2, 1].map(|version| host.compare(&with_priority(version))), [Repeats, Edited]);
+}
+
+#[test]
+fn a_value_that_was_taken_back_can_be_forced_unless_the_file_lacks_another_change() {
+    let mut host = Host::after([1]);
+    host.compare(&file(1));
+    let set_and_take_back = |host: &mut Host, version| {
+        host.apply_config(Config::clone(&with_priority(version).config.unwrap()));
+        host.apply(version);
+    };
+    set_and_take_back(&mut host, 1);
+    assert_eq!(host.compare(&with_priority(1)), Repeats);
+    host.apply(2);
+    set_and_take_back(&mut host, 2);
+    assert_eq!([1, 2].map(|version| host.compare(&with_priority(version))), [Diverged, Repeats]);
+    assert_eq!(host.compare(&with_priority(3)), RolledBack);
 }
 
 #[test]

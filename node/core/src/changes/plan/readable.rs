@@ -8,25 +8,23 @@ const GRACE_LEFT_OUT: &str = "warning: a member runs an earlier version, so the 
     last_server_grace_ms = 5000, which is also the default; apply that again after the upgrade";
 
 /// `config` without the default `last_server_grace_ms` while a member can't read that setting, and a
-/// warning if it had any: the value may have been written. Any other value stays, so that the change
-/// is refused.
+/// warning, since the value may have been written. Any other value stays, so that the change is
+/// refused. `None` if nothing is left out.
 #[must_use]
-pub fn without_unreadable_defaults(config: &Config, state: &State) -> (Config, Option<String>) {
-    let mut readable = config.clone();
+pub fn without_unreadable_defaults(config: &Config, state: &State) -> Option<(Config, String)> {
     if state.common_format() >= LAST_SERVER_GRACE {
-        return (readable, None);
+        return None;
     }
     let has_default = |server: &&VirtualServer| {
         let grace_ms = server.check.as_ref().and_then(|check| check.last_server_grace_ms);
         grace_ms == Some(PoolCheck::USUAL_GRACE_MS)
     };
-    let mut warning = None;
+    let mut readable = None;
     for mut server in config.virtual_servers.iter().filter(has_default).cloned() {
         server.check.iter_mut().for_each(|check| check.last_server_grace_ms = None);
-        readable.virtual_servers.put(server);
-        warning = Some(GRACE_LEFT_OUT.to_owned());
+        readable.get_or_insert_with(|| config.clone()).virtual_servers.put(server);
     }
-    (readable, warning)
+    Some((readable?, GRACE_LEFT_OUT.to_owned()))
 }
 
 /// The export of `config`. While a member can't read `last_server_grace_ms`, it lacks that key, and
@@ -60,7 +58,8 @@ mod tests {
             let state = State { members: directors(2, format), ..State::default() };
             let export = readable_toml(&stored, &state);
             assert_eq!(export.contains("last_server_grace_ms"), has_key);
-            assert_eq!(without_unreadable_defaults(&read(&export), &state).0, stored);
+            let (readable, _) = without_unreadable_defaults(&read(&export), &state).unzip();
+            assert_eq!(readable.unwrap_or_else(|| read(&export)), stored);
         }
     }
 
@@ -68,8 +67,9 @@ mod tests {
     fn during_an_upgrade_the_usual_grace_is_left_out_with_a_warning_and_no_other() {
         let format_of = |check: &str, members| {
             let state = State { members: directors(2, members), ..State::default() };
-            let (config, warning) =
-                without_unreadable_defaults(&read(&format!("{WEB}check = {check}")), &state);
+            let written = read(&format!("{WEB}check = {check}"));
+            let (readable, warning) = without_unreadable_defaults(&written, &state).unzip();
+            let config = readable.unwrap_or(written);
             let command = Command::Apply { config: config.into(), if_revision: None, note: None };
             (command.format(), warning.is_some())
         };

@@ -65,18 +65,15 @@ impl ConfigService {
         &self,
         change: &ClusterChange,
     ) -> Result<ApplyResponse, Status> {
-        let mut change = change.clone();
-        let mut warning = None;
-        if let Some(config) = &mut change.config {
-            let readable;
-            (readable, warning) = plan::without_unreadable_defaults(config, &self.state());
-            *config = Arc::new(readable);
-        }
+        let written = change.config.as_ref();
+        let (readable, warning) = written
+            .and_then(|config| plan::without_unreadable_defaults(config, &self.state()))
+            .unzip();
+        let config = readable.map(Arc::new).or_else(|| written.cloned());
+        let change = ClusterChange { config, ..change.clone() };
         self.check_locally(&change)?;
         let is_bound = change.safeguards.if_revision.is_some() || !change.if_settings.is_empty();
-        let attempt = || retry(|| self.try_apply(&change));
-        let mut answer =
-            if is_bound { attempt().await? } else { repeat_on_conflict(attempt).await? };
+        let mut answer = repeat_on_conflict(is_bound, || retry(|| self.try_apply(&change))).await?;
         answer.warnings.extend(warning);
         Ok(answer)
     }
@@ -159,15 +156,16 @@ impl ConfigService {
     }
 }
 
-/// For a change that its caller has bound to no revision, and that so must not fail with a conflict.
-/// `attempt` may bind it to the revision that it has read or tried.
+/// A change must not fail with a conflict, unless it `is_bound` to a revision by its caller. `attempt`
+/// may bind it to the revision that it has read or tried.
 pub(super) async fn repeat_on_conflict<F: Future<Output = Result<ApplyResponse, Status>>>(
+    is_bound: bool,
     attempt: impl Fn() -> F,
 ) -> Result<ApplyResponse, Status> {
     let until = Instant::now() + CONFLICTS_WITHIN;
     while Instant::now() < until {
         match attempt().await {
-            Err(status) if status.code() == Code::Aborted => {}
+            Err(status) if status.code() == Code::Aborted && !is_bound => {}
             result => return result,
         }
     }

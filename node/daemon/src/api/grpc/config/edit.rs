@@ -21,11 +21,7 @@ use crate::api::grpc::forwarding::reply;
 impl ConfigService {
     pub(crate) async fn edit_item(&self, request: &EditRequest) -> Result<ApplyResponse, Status> {
         request.confirm_within_ms.map(confirm::check_time).transpose()?;
-        let attempt = || retry(|| self.try_edit(request));
-        match request.if_revision {
-            Some(_) => attempt().await,
-            None => repeat_on_conflict(attempt).await,
-        }
+        repeat_on_conflict(request.if_revision.is_some(), || retry(|| self.try_edit(request))).await
     }
 
     async fn try_edit(&self, request: &EditRequest) -> Attempt {
@@ -89,10 +85,10 @@ fn derive(request: &EditRequest, base: &State) -> Result<Proposal, Status> {
     let Edited { config, warnings, done } = apply_edit(request, &base.config)?;
     let message = request.message.as_ref().unwrap_or(&done).clone();
     validate::message(&message)?;
-    let (config, left_out) = plan::without_unreadable_defaults(&config, base);
+    let (readable, left_out) = plan::without_unreadable_defaults(&config, base).unzip();
     let warnings = warnings.iter().map(|warning| format!("warning: {warning}")).chain(left_out);
     Ok(Proposal {
-        config,
+        config: readable.unwrap_or(config),
         author: request.author.clone(),
         message,
         safeguards,

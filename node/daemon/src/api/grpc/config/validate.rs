@@ -3,7 +3,7 @@
 use leasehold_model::{Config, RefusalCode, Role};
 use leasehold_node_config::{Diagnostic, document};
 use leasehold_node_core::changes::{migration, plan};
-use leasehold_raft::state::{Command, MESSAGE_MAX, State};
+use leasehold_raft::state::{Command, FORMAT, MESSAGE_MAX, State};
 use tonic::Status;
 
 use super::ConfigService;
@@ -31,6 +31,9 @@ pub(super) fn locally(config: &Config, state: &State, allow_empty: bool) -> Resu
 /// Refuses a setting that a member can't read. A dry run would not find that, and an older leader
 /// could not even parse the request.
 fn require_readable(config: &Config, state: &State) -> Result<(), Status> {
+    if state.common_format() >= FORMAT {
+        return Ok(());
+    }
     let config = config.clone().into();
     let command = Command::Apply { config, if_revision: None, note: None };
     refuse_as(RefusalCode::OlderMember, state.unsupported_reason(&command))

@@ -165,7 +165,7 @@ fn difference(path: &Path, reading: &Reading) -> Option<Condition> {
         }
         Ok((_, Comparison::Diverged)) => condition(format!("{path} differs from what runs"))
             .with_remedy(format!("on that member, {MERGE}")),
-        Ok((_, Comparison::RolledBack)) => {
+        Ok((_, Comparison::RolledBack | Comparison::Repeats)) => {
             condition(format!("{path} was edited, but still has a change that was rolled back"))
                 .with_remedy(format!("on that member, {TAKE_OUT}"))
         }

@@ -10,12 +10,12 @@ use leasehold_node_core::changes::cluster_file::{Comparison, Contents, Settings}
 use leasehold_node_core::changes::plan;
 use leasehold_proto::control::{ApplyResponse, ReloadRequest};
 use tokio::signal::unix::{SignalKind, signal};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::{LocalFile, Reading};
 use crate::api::errors::{invalid, reworded};
 use crate::api::grpc::config::ConfigService;
-use crate::api::grpc::config::apply::ClusterChange;
+use crate::api::grpc::config::apply::{ClusterChange, repeat_on_conflict};
 use crate::api::grpc::config::safeguards::{REMEDY, Safeguards};
 use crate::api::grpc::config::{confirm, validate};
 use crate::member::cluster_file::ClusterFile;
@@ -31,6 +31,10 @@ pub(super) const CHOOSE: &str = "see `leasehold diff`; to keep what runs, run `l
 /// The remedy if the file would bring back what was rolled back.
 pub(super) const TAKE_OUT: &str =
     "take that out with `leasehold edit`, or run `leasehold apply` if you want it back";
+
+/// The same if the file would undo nothing.
+const TAKE_OUT_OR_FORCE: &str =
+    "take that out with `leasehold edit`, or run `leasehold reload --force` if you want it back";
 
 /// The remedy of an outage. It names the command, since `systemctl reload` shows it too.
 const FORCE: &str = "correct the file, or apply it anyway with `leasehold reload --force`";
@@ -70,11 +74,9 @@ impl ConfigService {
         // A rollback would not restore the arbiter.
         let keeps_arbiter = dry_run || request.confirm_within_ms.is_some();
         let arbiter = self.reload_arbiter(keeps_arbiter).await;
-        let rest = match self.try_reload(author, request).await {
-            // Another change came first. It may be the same edit, reloaded on another host.
-            Err(status) if status.code() == Code::Aborted => self.try_reload(author, request).await,
-            result => result,
-        };
+        // A change that comes first may be the same edit, reloaded on another host.
+        let is_bound = request.if_revision.is_some();
+        let rest = repeat_on_conflict(is_bound, || self.try_reload(author, request)).await;
         let result = report_both(arbiter, rest, keeps_arbiter);
         match &result {
             _ if dry_run => {}
@@ -155,11 +157,15 @@ impl ConfigService {
                 let why = format!("{path} still has a change that was rolled back");
                 return Err(self.refuse_with_difference(&why, TAKE_OUT, &contents));
             }
+            Comparison::Repeats if !request.force => {
+                let why = format!("{path} repeats a change that was rolled back");
+                return Err(self.refuse_with_difference(&why, TAKE_OUT_OR_FORCE, &contents));
+            }
             Comparison::NeverMatched | Comparison::Unknown => {
                 let why = format!("this member has never seen {path} match the cluster");
                 return Err(self.refuse_with_difference(&why, CHOOSE, &contents));
             }
-            Comparison::Edited | Comparison::NewDefaults => {
+            Comparison::Edited | Comparison::NewDefaults | Comparison::Repeats => {
                 if contents.config.as_ref().is_some_and(|config| config.instances.is_empty()) {
                     return Err(Status::invalid_argument(format!(
                         "{path} has no instances, so it would remove every VIP; if you mean that, \
@@ -184,6 +190,11 @@ impl ConfigService {
                     .map_err(|status| reworded(&status, status.message().replace(REMEDY, FORCE)))?;
                 let idle = change.config.iter().flat_map(|new| idle_weights(&state.config, new));
                 answer.warnings.extend(idle.map(|why| format!("warning: {why}")));
+                if comparison == Comparison::Repeats {
+                    answer
+                        .warnings
+                        .push("warning: this repeats a change that was rolled back".into());
+                }
                 return Ok(answer);
             }
         };
