@@ -6,6 +6,7 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
+use leasehold_daemon::api::grpc::with_current_remedy;
 use leasehold_daemon::member::cluster_file::{ClusterFile, parse_document};
 use leasehold_daemon::member::refused_file::RefusedFile;
 use leasehold_daemon::support::out;
@@ -15,14 +16,14 @@ use leasehold_node_config::redact::may_have_secrets;
 use leasehold_node_config::{Diagnostic, document, keepalived, text};
 use leasehold_node_core::changes::plan::slow_check_hint;
 use leasehold_proto::control::{ApplyRequest, ApplyResponse, ExportRequest, ExportResponse};
-use leasehold_raft::state::{Command, FORMAT, is_small};
+use leasehold_raft::state::is_small;
 
 use super::cluster_file;
 use super::export_source;
 use crate::args::{Apply, Export, Import, Output};
 use crate::support::change::{Change, OnOutage, Wording, require_instance};
 use crate::support::client::{Target, refusal_of};
-use crate::support::daemon_version::{older_daemon, require_current_daemon};
+use crate::support::daemon_version::{advise_upgrade, older_daemon};
 use crate::support::include::Disk;
 use crate::support::progress::with_replication_progress;
 
@@ -123,11 +124,7 @@ pub(crate) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
         ..request
     };
     let answer = match &config {
-        Some(config) => {
-            // An older daemon's refusal would name a remedy that this command lacks.
-            let change = Change { has_older_daemon: older_daemon(target)?.is_some(), ..change };
-            change.make(|request| submit(target, config, complete(request)))
-        }
+        Some(config) => change.make(|request| submit(target, config, complete(request))),
         None => {
             out::note(&format!("{name} has no configuration, so the configuration stays as it is"));
             let untried = Change { on_outage: OnOutage::Force, ..change };
@@ -171,18 +168,18 @@ pub(crate) fn submit(
     config: &Config,
     request: ApplyRequest,
 ) -> anyhow::Result<ApplyResponse> {
-    let whole = Command::Apply { config: config.clone().into(), if_revision: None, note: None };
-    if whole.format() == FORMAT {
-        require_current_daemon(target, "a new setting or default of this configuration")?;
-    }
     let is_slow = !is_small(config) || request.keep_serving || request.preflight;
     let target = if is_slow { &target.with_long_timeout() } else { target };
     send(target, ApplyRequest { config: serde_json::to_vec(config)?, ..request })
 }
 
 fn send(target: &Target, request: ApplyRequest) -> anyhow::Result<ApplyResponse> {
-    let target = target.revising(request.dry_run);
-    target.ask(async |mut node| with_replication_progress(node.clone(), node.apply(request)).await)
+    let answer = target.revising(request.dry_run).ask(async |mut node| {
+        with_replication_progress(node.clone(), node.apply(request))
+            .await
+            .map_err(with_current_remedy)
+    });
+    answer.map_err(|error| advise_upgrade(error, || older_daemon(target)))
 }
 
 /// Fetches the current configuration and its revision.

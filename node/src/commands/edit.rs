@@ -17,6 +17,7 @@ use crate::args::edit_args::{EditArgs, Kind, exit_with_usage_error, removes_inst
 use crate::args::{Endpoint, Global, Instance, Script, Vs};
 use crate::support::change::{Change, OnOutage, Wording, repeat_on_conflict};
 use crate::support::client::Target;
+use crate::support::daemon_version::{advise_upgrade, older_daemon, require_current_daemon};
 use crate::support::progress::with_replication_progress;
 
 pub(crate) fn vs(target: &Target, command: &Vs) -> anyhow::Result<()> {
@@ -142,7 +143,9 @@ pub(crate) fn edit<K: Kind>(target: &Target, args: &EditArgs<K>) -> anyhow::Resu
     {
         change.on_outage = OnOutage::Force;
     }
-    let change = change.suited_to(target)?;
+    if let Some(safeguard) = safeguard_of(&change) {
+        require_current_daemon(target, safeguard)?;
+    }
     let send = |options: ApplyRequest| {
         let ApplyRequest {
             dry_run, preflight, keep_serving, if_revision, confirm_within_ms, ..
@@ -161,7 +164,17 @@ pub(crate) fn edit<K: Kind>(target: &Target, args: &EditArgs<K>) -> anyhow::Resu
     };
     // Only a change that was tried for a question can conflict.
     let answer = repeat_on_conflict(|| change.make(send));
+    let answer = answer.map_err(|error| advise_upgrade(error, || older_daemon(target)));
     change.print(&answer.map_err(print_all_but_last)?, &Wording::Command)
+}
+
+/// What an older daemon would ignore. It binds no edit to the revision that was tried, so two edits
+/// could each pass, and together cause an outage.
+fn safeguard_of(change: &Change<'_>) -> Option<&'static str> {
+    if change.confirm_within.is_some() {
+        return Some("--confirm-within");
+    }
+    (change.on_outage != OnOutage::Force).then_some("an editing command without --force")
 }
 
 /// Prints all lines of `error` but the last, and returns the last line as the command's error.
@@ -170,4 +183,22 @@ fn print_all_but_last(error: anyhow::Error) -> anyhow::Error {
     let Some((others, last)) = text.rsplit_once('\n') else { return error };
     out::note(others);
     anyhow::anyhow!("{last}")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn only_a_forced_edit_without_a_deadline_goes_through_an_older_daemon() {
+        let with = |on_outage| Change { on_outage, ..Change::default() };
+        assert!(safeguard_of(&with(OnOutage::Ask)).is_some());
+        assert!(safeguard_of(&with(OnOutage::Refuse)).is_some());
+        assert_eq!(safeguard_of(&with(OnOutage::Force)), None);
+        let confirm_within = Some(Duration::from_secs(60));
+        let unconfirmed = Change { confirm_within, ..with(OnOutage::Force) };
+        assert_eq!(safeguard_of(&unconfirmed), Some("--confirm-within"));
+    }
 }

@@ -21,8 +21,9 @@ use super::members::request_change;
 use super::show::align;
 use super::{cluster_file, config};
 use crate::args::{Output, Safeguards};
-use crate::support::change::{Change, Wording};
+use crate::support::change::{Change, OnOutage, Wording};
 use crate::support::client::Target;
+use crate::support::daemon_version::{older_daemon, require_current_daemon};
 use crate::support::progress::with_replication_progress;
 use crate::support::question::ask_yes;
 
@@ -208,8 +209,10 @@ pub(crate) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
     };
     let change =
         Change { if_revision, is_repair: true, ..Change::new(dry_run, args.json, args.safeguards) };
-    let change = change.suited_to(target)?;
-    let answer = change.make(|options| {
+    if change.confirm_within.is_some() {
+        require_current_daemon(target, "--confirm-within")?;
+    }
+    let send = |options| {
         let ApplyRequest {
             dry_run, preflight, keep_serving, if_revision, confirm_within_ms, ..
         } = options;
@@ -227,7 +230,12 @@ pub(crate) fn rollback(target: &Target, args: &Rollback) -> anyhow::Result<()> {
         target.with_long_timeout().revising(dry_run).ask(async |mut client| {
             with_replication_progress(client.clone(), client.rollback(request)).await
         })
-    })?;
+    };
+    // An older daemon would ignore `keep_serving`, but does bind a rollback to the tried revision.
+    let answer = match change.on_outage != OnOutage::Force && older_daemon(target)?.is_some() {
+        true => change.make_after_try(&send)?,
+        false => change.make(send)?,
+    };
     let is_noted = answer.changed && !dry_run && !args.json;
     let note = is_noted.then(|| cluster_file::note_on_rollback(target)).flatten();
     change.print(&answer, &Wording::Rollback(revision, note))

@@ -19,8 +19,7 @@ use leasehold_proto::control::{ApplyRequest, ApplyResponse, PreflightResult};
 use tonic::Code;
 
 pub(crate) use self::print::Wording;
-use super::client::{Target, code_of, refusal_of};
-use super::daemon_version::{older_daemon, require_current_daemon};
+use super::client::{code_of, refusal_of};
 use super::question::{ask_yes, can_ask};
 use crate::args::Safeguards;
 
@@ -58,8 +57,23 @@ pub(crate) struct Change<'a> {
     pub(crate) ask: Option<Ask>,
     /// A repair goes on if it can't be validated, except with [`OnOutage::Refuse`].
     pub(crate) is_repair: bool,
-    /// The daemon would ignore `keep_serving`, so a script's change is tried too.
-    pub(crate) has_older_daemon: bool,
+}
+
+/// What the operator is told between the try and the commit.
+#[derive(Default)]
+struct Report {
+    lines: Vec<String>,
+    question: Option<&'static str>,
+}
+
+impl Report {
+    /// It asks only if something would be lost.
+    fn of_losses(found: &PreflightResult) -> Self {
+        let PreflightResult { outages, removals, warnings } = found;
+        let has_losses = !outages.is_empty() || !removals.is_empty();
+        let lines = [&warnings[..], outages, removals].concat();
+        Self { lines, question: has_losses.then_some("Apply it anyway?") }
+    }
 }
 
 impl Change<'_> {
@@ -76,15 +90,6 @@ impl Change<'_> {
         Self { dry_run, json, confirm_within, on_outage, ask, ..Self::default() }
     }
 
-    /// For a call that has no deadline in an older daemon, and perhaps no `keep_serving`.
-    pub(crate) fn suited_to(self, target: &Target) -> anyhow::Result<Self> {
-        if self.confirm_within.is_some() {
-            require_current_daemon(target, "--confirm-within")?;
-        }
-        let is_validated = self.on_outage != OnOutage::Force;
-        Ok(Self { has_older_daemon: is_validated && older_daemon(target)?.is_some(), ..self })
-    }
-
     /// See [`Call`] for `send`.
     pub(crate) fn make(
         &self,
@@ -93,7 +98,7 @@ impl Change<'_> {
         if self.on_outage == OnOutage::Force {
             return send(self.request()?);
         }
-        if self.operator().is_some() || self.has_older_daemon {
+        if self.operator().is_some() {
             return self.make_after_try(&send);
         }
         let mut answer = match send(ApplyRequest { keep_serving: true, ..self.request()? }) {
@@ -108,82 +113,74 @@ impl Change<'_> {
         Ok(answer)
     }
 
-    fn make_after_try(&self, send: Call<'_>) -> anyhow::Result<ApplyResponse> {
+    /// Like [`make`](Self::make) on a terminal, which needs no `keep_serving` in the daemon.
+    pub(crate) fn make_after_try(&self, send: Call<'_>) -> anyhow::Result<ApplyResponse> {
         let tried = match self.try_on(self.if_revision, send) {
             Err(error) if self.goes_on_after(&error) => return unvalidated(send, self.request()?),
             tried => tried?,
         };
-        let found = tried.preflight.clone().unwrap_or_default();
-        if self.agree_to_losses(&found, &found.warnings)? {
-            self.try_again(&tried, send)?;
-        }
-        self.commit(&tried, &found.warnings, send)
-    }
-
-    /// Refuses the outages, or asks about them and the removals. Shows `warnings` in any case. Returns
-    /// whether the operator was asked.
-    fn agree_to_losses(
-        &self,
-        found: &PreflightResult,
-        warnings: &[String],
-    ) -> anyhow::Result<bool> {
-        self.refuse_outages(found)?;
-        let losses = [&found.outages[..], &found.removals].concat();
-        match self.operator() {
-            Some(ask) if !losses.is_empty() => {
-                ask(&format!("{}\nApply it anyway?", [warnings, &losses].concat().join("\n")))?;
-                Ok(true)
-            }
-            Some(_) | None => {
-                warnings.iter().for_each(|line| out::note(line));
-                Ok(false)
-            }
-        }
-    }
-
-    fn refuse_outages(&self, found: &PreflightResult) -> anyhow::Result<()> {
-        let is_refused = match self.on_outage {
-            OnOutage::Ask => self.operator().is_none(),
-            OnOutage::Refuse => true,
-            OnOutage::Force => false,
-        };
-        if is_refused && !found.outages.is_empty() {
-            bail!(refusal(&found.outages, self.remedy.unwrap_or(REMEDY)));
-        }
-        Ok(())
-    }
-
-    /// A question may have been open for long, and its answer covers only what `tried` had found.
-    fn try_again(&self, tried: &ApplyResponse, send: Call<'_>) -> anyhow::Result<()> {
-        let mut new = match self.try_on(Some(tried.revision), send) {
-            Err(error) if self.goes_on_after(&error) => return Ok(()),
-            again => again?.preflight.unwrap_or_default(),
-        };
-        let shown = tried.preflight.clone().unwrap_or_default();
-        new.outages.retain(|outage| !shown.outages.contains(outage));
-        new.removals.retain(|removal| !shown.removals.contains(removal));
-        self.agree_to_losses(&new, &[]).map(drop)
+        let report = Report::of_losses(&tried.preflight.clone().unwrap_or_default());
+        self.commit_if_agreed(tried, &report, send)
     }
 
     fn try_on(&self, if_revision: Option<u64>, send: Call<'_>) -> anyhow::Result<ApplyResponse> {
         send(ApplyRequest { dry_run: true, preflight: true, if_revision, ..self.request()? })
     }
 
-    /// A dry run ends with its try. The answer's text does not repeat the lines that were `shown`.
-    fn commit(
+    /// A dry run ends with its try. The answer's text does not repeat the lines of `report`.
+    fn commit_if_agreed(
         &self,
-        tried: &ApplyResponse,
-        shown: &[String],
+        tried: ApplyResponse,
+        report: &Report,
         send: Call<'_>,
     ) -> anyhow::Result<ApplyResponse> {
+        let found = tried.preflight.clone().unwrap_or_default();
+        if self.agree(&found, report)? {
+            self.try_again(tried.revision, &found, send)?;
+        }
         let mut answer = match self.dry_run {
-            true => tried.clone(),
+            true => tried,
             false => send(ApplyRequest { if_revision: Some(tried.revision), ..self.request()? })?,
         };
         if !self.json {
-            answer.warnings.retain(|line| !shown.contains(line));
+            answer.warnings.retain(|line| !report.lines.contains(line));
         }
         Ok(answer)
+    }
+
+    /// Refuses the outages that were `found`, or shows `report`. Returns whether the operator was asked.
+    fn agree(&self, found: &PreflightResult, report: &Report) -> anyhow::Result<bool> {
+        let refuses_outages = match self.on_outage {
+            OnOutage::Ask => self.operator().is_none(),
+            OnOutage::Refuse => true,
+            OnOutage::Force => false,
+        };
+        if refuses_outages && !found.outages.is_empty() {
+            bail!(refusal(&found.outages, self.remedy.unwrap_or(REMEDY)));
+        }
+        let Some((ask, question)) = self.operator().zip(report.question) else {
+            report.lines.iter().for_each(|line| out::note(line));
+            return Ok(false);
+        };
+        ask(&format!("{}\n{question}", report.lines.join("\n")))?;
+        Ok(true)
+    }
+
+    /// A question may have been open for long, and its answer covers only what was `shown`.
+    fn try_again(
+        &self,
+        revision: u64,
+        shown: &PreflightResult,
+        send: Call<'_>,
+    ) -> anyhow::Result<()> {
+        let mut new = match self.try_on(Some(revision), send) {
+            Err(error) if self.goes_on_after(&error) => return Ok(()),
+            again => again?.preflight.unwrap_or_default(),
+        };
+        new.outages.retain(|outage| !shown.outages.contains(outage));
+        new.removals.retain(|removal| !shown.removals.contains(removal));
+        new.warnings.clear();
+        self.agree(&new, &Report::of_losses(&new)).map(drop)
     }
 
     /// The change without any validation.

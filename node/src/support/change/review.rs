@@ -1,9 +1,8 @@
 //! The change of `leasehold edit`, which shows its whole plan, and asks even if nothing would be lost.
 
-use leasehold_daemon::support::out;
 use leasehold_proto::control::{ApplyRequest, ApplyResponse, PreflightResult};
 
-use super::{Change, print};
+use super::{Change, Report, print};
 
 const PASSED: &str =
     "the directors have validated the change, and no VIP that it lists would go down";
@@ -20,21 +19,15 @@ impl Change<'_> {
             }
             tried => tried?,
         };
-        let found = tried.preflight.clone().unwrap_or_default();
-        self.refuse_outages(&found)?;
-        let mut shown = Vec::new();
-        if let Some(ask) = self.operator() {
-            shown = lines_of(&tried)?;
-            ask(&format!("{}\nApply it?", shown.join("\n")))?;
-            self.try_again(&tried, &send)?;
-        } else if !self.json && !self.dry_run {
-            shown = lines_of(&tried)?;
-            shown.iter().for_each(|line| out::note(line));
-        }
-        let mut answer = self.commit(&tried, &shown, &send)?;
-        let mut failures = failures_of(&found);
+        let mut failures = tried.preflight.as_ref().map(failures_of).unwrap_or_default();
+        // The outcome of a dry run has the plan, and a reader of JSON wants no text.
+        let report = match self.operator().is_none() && (self.dry_run || self.json) {
+            true => Report::default(),
+            false => Report { lines: lines_of(&tried)?, question: Some("Apply it?") },
+        };
+        let mut answer = self.commit_if_agreed(tried, &report, &send)?;
         failures.retain(|line| !answer.warnings.contains(line));
-        failures.retain(|line| self.json || !shown.contains(line));
+        failures.retain(|line| self.json || !report.lines.contains(line));
         answer.warnings.extend(failures);
         Ok(answer)
     }

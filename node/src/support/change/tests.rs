@@ -19,7 +19,6 @@ const SCRIPT: Change<'_> = Change {
     remedy: Some("mend it"),
     ask: None,
     is_repair: false,
-    has_older_daemon: false,
 };
 const AGREES: Change<'_> = Change { ask: Some(|_| Ok(())), ..SCRIPT };
 const KEEPS_SERVING: Change<'_> = Change { on_outage: OnOutage::Refuse, ..AGREES };
@@ -96,10 +95,11 @@ fn a_forced_change_is_neither_validated_nor_asked_about() {
 
 #[test]
 fn a_script_judges_the_try_itself_if_the_daemon_is_older() {
-    let script = Change { has_older_daemon: true, ..SCRIPT };
-    assert_eq!(calls(script, &[found(&[OUTAGE])]), ["try", REFUSED]);
-    assert_eq!(calls(script, &[found(&[REMOVAL])]), ["try", "commit on 7"]);
-    assert_eq!(calls(Change { dry_run: true, ..script }, &[found(&[])]), ["try"]);
+    let calls =
+        |change: Change<'_>, line| record(&[found(&[line])], |send| change.make_after_try(send));
+    assert_eq!(calls(SCRIPT, OUTAGE), ["try", REFUSED]);
+    assert_eq!(calls(SCRIPT, REMOVAL), ["try", "commit on 7"]);
+    assert_eq!(calls(Change { dry_run: true, ..SCRIPT }, WARNING), ["try"]);
 }
 
 #[test]
