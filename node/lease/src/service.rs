@@ -95,7 +95,7 @@ impl Lease for LeaseService {
             return Err(Status::permission_denied("a member may renew only its own leases"));
         }
         let queried_by = request.hears.iter().copied().map(NodeId).collect();
-        self.raft.record_report(from, queried_by, request.stalls);
+        self.raft.record_report(from, queried_by, request.stalls());
         let report = ReportMessage {
             sent: BootNanos(request.sent),
             leases: request.leases.iter().map(pair).collect(),

@@ -88,8 +88,8 @@ impl RaftNode {
     }
 
     /// Records a report. `queried_by` has the members that recently asked its sender who leads.
-    pub fn record_report(&self, from: NodeId, queried_by: BTreeSet<NodeId>, stalls: Option<u32>) {
-        let stalls = stalls.and_then(|count| usize::try_from(count).ok());
+    pub fn record_report(&self, from: NodeId, queried_by: BTreeSet<NodeId>, stalls: u32) {
+        let stalls = usize::try_from(stalls).unwrap_or(usize::MAX);
         let row = Peer { last_report: Some(boot_now()), queried_by, stalls, ..Peer::default() };
         self.inner.policy.reports.send_modify(|all| drop(all.insert(from, row)));
     }

@@ -188,7 +188,7 @@ async fn serve(
 async fn invent_reports(raft: RaftNode) {
     loop {
         for voter in raft.members().voters.into_keys() {
-            raft.record_report(voter, [].into(), Some(0));
+            raft.record_report(voter, [].into(), 0);
         }
         tokio::time::sleep(raft.timing().renew_interval).await;
     }

@@ -19,7 +19,7 @@ use leasehold_model::{Backoff, BootNanos, NodeId};
 pub use logs::{LogEnd, Logs};
 pub use peers::{Limits, Peer, Peers, Standing, Standings};
 use reachability::Reachability;
-use slowness::Slowness;
+use slowness::{SLOW, Slowness};
 
 /// A leader that holds leases still leads for this many election timeouts.
 const BALANCE_AFTER: u32 = 8;
@@ -131,12 +131,7 @@ impl Policy {
                 self.transfer(why, peers, is_better, now)
             }
             Reason::Stalls => {
-                let is_better = |_, peer: &Peer| {
-                    peer.standing.is_ready && self.slowness.runs_smoothly(peer, now)
-                };
-                let to = peers.successor(is_better, now)?;
-                self.slowness.handle_transfer(&peers.members[&to], now);
-                Some(self.transfer_to(to, why, peers, now))
+                self.transfer(why, peers, |_, peer| peer.standing.is_ready && peer.stalls == 0, now)
             }
             Reason::HasNoVote => self.transfer(why, peers, |_, peer| peer.standing.is_ready, now),
             Reason::Stopping | Reason::LosesVote | Reason::Unreachable | Reason::HoldsLeases => {
@@ -313,10 +308,9 @@ impl Policy {
         }
         let is_better = |_, peer: &Peer| {
             let Standing { is_connected, is_ready, .. } = peer.standing;
-            is_connected && is_ready && load(peer) < own && !self.slowness.is_slow(peer, now)
+            is_connected && is_ready && load(peer) < own && peer.stalls < SLOW
         };
-        let to = peers.successor(is_better, now)?;
-        Some(self.transfer_to(to, Reason::HoldsLeases, peers, now))
+        self.transfer(Reason::HoldsLeases, peers, is_better, now)
     }
 
     fn transfer(
@@ -326,12 +320,9 @@ impl Policy {
         accepts: impl Fn(NodeId, &Peer) -> bool,
         now: BootNanos,
     ) -> Option<Decision> {
-        Some(self.transfer_to(peers.successor(accepts, now)?, why, peers, now))
-    }
-
-    fn transfer_to(&mut self, to: NodeId, why: Reason, peers: &Peers, now: BootNanos) -> Decision {
+        let to = peers.successor(accepts, now)?;
         self.transfer = Some(Transfer { term: peers.term, why, tried: [to].into(), at: now });
-        Decision::Transfer { to, why }
+        Some(Decision::Transfer { to, why })
     }
 }
 

@@ -45,8 +45,8 @@ pub struct Peer {
     pub last_report: Option<BootNanos>,
     /// The members that have recently asked this member who leads.
     pub queried_by: BTreeSet<NodeId>,
-    /// How often the member has stalled lately. `None` if its version does not report that.
-    pub stalls: Option<usize>,
+    /// How often the member has stalled lately.
+    pub stalls: usize,
     pub standing: Standing,
     pub is_being_demoted: bool,
     pub is_stopping: bool,

@@ -246,20 +246,10 @@ fn a_stalled_log_goes_to_the_voter_that_has_most_of_it() {
 #[test]
 fn a_leader_that_stalls_passes_the_leadership_only_to_a_member_that_does_not() {
     let mut cluster = TestCluster::of(3);
-    (cluster.peer(2).stalls, cluster.peer(3).stalls) = (Some(1), Some(3));
+    (cluster.peer(2).stalls, cluster.peer(3).stalls) = (1, 3);
     assert_eq!(cluster.keeps_stalling(), None);
-    cluster.peer(3).stalls = Some(0);
+    cluster.peer(3).stalls = 0;
     assert_eq!(cluster.keeps_stalling(), Some(NodeId(3)));
-}
-
-#[test]
-fn a_member_that_reports_no_stalls_is_tried_once_in_ten_minutes() {
-    let mut cluster = TestCluster::of(3);
-    assert_eq!(cluster.keeps_stalling(), Some(NodeId(2)));
-    cluster.peer(1).standing.leases = 1;
-    assert_eq!((cluster.run(590_000), cluster.keeps_stalling()), (None, None));
-    cluster.now_ms += 10_000;
-    assert_eq!(cluster.keeps_stalling(), Some(NodeId(2)));
 }
 
 #[test]
@@ -268,7 +258,7 @@ fn a_slow_member_gets_no_leadership_for_its_few_leases_until_its_stalls_are_old(
     cluster.peer(1).standing.leases = 1;
     (0..9).for_each(|_| slow.handle_stall(cluster.now()));
     for expected in [None, Some((NodeId(2), STEP))] {
-        cluster.peer(2).stalls = Some(slow.recent_stalls(cluster.now()));
+        cluster.peer(2).stalls = slow.recent_stalls(cluster.now());
         assert_eq!(cluster.run(30_000), expected);
     }
 }
