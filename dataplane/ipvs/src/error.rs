@@ -61,7 +61,7 @@ mod errno {
 fn hint(request: &Request, why: &io::Error) -> &'static str {
     use Request::{
         AddDestination, AddService, DeleteDestination, DeleteService, SetDestination, SetService,
-        StartSync, StopSync, Zero,
+        StartSync, StopSync,
     };
     let Some(number) = why.raw_os_error() else { return "" };
     match (request, number) {
@@ -94,8 +94,7 @@ fn hint(request: &Request, why: &io::Error) -> &'static str {
             | DeleteService(_)
             | AddDestination(..)
             | SetDestination(..)
-            | DeleteDestination(..)
-            | Zero(_),
+            | DeleteDestination(..),
             errno::ESRCH | errno::ENOENT,
         ) => "there is no such service",
         _ => "",

@@ -22,7 +22,6 @@ pub(crate) mod command {
     pub(crate) const SET_CONFIG: u8 = 12;
     pub(crate) const GET_CONFIG: u8 = 13;
     pub(crate) const GET_INFO: u8 = 15;
-    pub(crate) const ZERO: u8 = 16;
     pub(crate) const FLUSH: u8 = 17;
 }
 
@@ -46,8 +45,6 @@ pub enum Request {
     DeleteDestination(ServiceId, SocketAddr),
     /// Deletes every service of the network namespace.
     Flush,
-    /// Resets the counters of one service, or of all services.
-    Zero(Option<ServiceId>),
     SetTimeouts(Timeouts),
     StartSync(SyncDaemon),
     StopSync(SyncState),
@@ -87,12 +84,6 @@ impl Request {
                 command::DEL_DEST
             }
             Self::Flush => command::FLUSH,
-            Self::Zero(service) => {
-                if let Some(service) = service {
-                    id(&mut to, service);
-                }
-                command::ZERO
-            }
             Self::SetTimeouts(timeouts) => {
                 timeouts.write(&mut to);
                 command::SET_CONFIG
@@ -125,8 +116,6 @@ impl fmt::Display for Request {
             }
             Self::DeleteDestination(id, address) => write!(f, "-d {id} -r {address}"),
             Self::Flush => f.write_str("-C"),
-            Self::Zero(None) => f.write_str("-Z"),
-            Self::Zero(Some(id)) => write!(f, "-Z {id}"),
             Self::SetTimeouts(_) => f.write_str("--set"),
             Self::StartSync(daemon) => {
                 write!(f, "--start-daemon {} --mcast-interface {}", daemon.state, daemon.interface)
