@@ -216,7 +216,8 @@ impl fmt::Debug for ClientCertificate {
 pub(super) fn certificates_and_keys(
     text: &str,
 ) -> Result<(Vec<String>, Vec<String>), &'static str> {
-    let (certificates, keys) = pem_blocks(text)?;
+    let certificates = pem_blocks(text, is_certificate)?;
+    let keys = pem_blocks(text, |block| !is_certificate(block))?;
     Ok((certificates.iter().map(pem_text).collect(), keys.iter().map(pem_text).collect()))
 }
 
@@ -224,7 +225,7 @@ pub(super) fn certificates_and_keys(
 pub(super) fn read_certificates(
     text: &str,
 ) -> Result<Vec<(String, CertificateDer<'static>)>, &'static str> {
-    let (certificates, _) = pem_blocks(text)?;
+    let certificates = pem_blocks(text, is_certificate)?;
     if certificates.is_empty() {
         return Err("it contains no PEM certificate");
     }
@@ -234,12 +235,23 @@ pub(super) fn read_certificates(
         .collect())
 }
 
-fn pem_blocks(text: &str) -> Result<(Vec<Pem>, Vec<Pem>), &'static str> {
+/// Parses the wanted blocks only. `is_wanted` gets a block's text after `-----BEGIN `. A block without
+/// an end, as from a paste that was cut off, is skipped.
+fn pem_blocks(text: &str, is_wanted: fn(&str) -> bool) -> Result<Vec<Pem>, &'static str> {
+    const BEGIN: &str = "-----BEGIN ";
     // Pasting can add empty lines, and the parser would take the lines before one for headers.
-    let lines = Vec::from_iter(text.lines().filter(|line| !line.is_empty()));
-    // The parser's message could quote a key.
-    let blocks = pem::parse_many(lines.join("\n")).map_err(|_| "it has a damaged PEM block")?;
-    Ok(blocks.into_iter().partition(|block| block.tag() == "CERTIFICATE"))
+    let text = Vec::from_iter(text.lines().filter(|line| !line.is_empty())).join("\n");
+    let mut blocks = Vec::new();
+    for block in text.split(BEGIN).skip(1).filter(|block| is_wanted(block)) {
+        // The parser's message could quote a key.
+        let parsed = pem::parse_many(format!("{BEGIN}{block}"));
+        blocks.extend(parsed.map_err(|_| "it has a damaged PEM block")?);
+    }
+    Ok(blocks)
+}
+
+fn is_certificate(block: &str) -> bool {
+    block.starts_with("CERTIFICATE-----")
 }
 
 fn pem_text(block: &Pem) -> String {

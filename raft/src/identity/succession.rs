@@ -68,11 +68,12 @@ impl Directory {
     pub fn trust_successor(&mut self, file: &Path) -> Result<(), Error> {
         let identity = self.identity();
         let text = files::read(file)?;
-        if certificates_and_keys(&text).is_ok_and(|(_, keys)| !keys.is_empty()) {
+        let invalid = |why| Error::Successor { path: file.to_owned(), why };
+        let (_, keys) = certificates_and_keys(&text).map_err(|why| invalid(why.to_owned()))?;
+        if !keys.is_empty() {
             Authority::read_successor(&identity, file)?;
         }
-        let (new_pem, new) =
-            only_ca(&text).map_err(|why| Error::Successor { path: file.to_owned(), why })?;
+        let (new_pem, new) = only_ca(&text).map_err(invalid)?;
         if identity.trusted().contains(&Fingerprint::of(&new)) {
             return Ok(());
         }

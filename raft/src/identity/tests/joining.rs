@@ -137,6 +137,16 @@ fn nothing_secret_is_shown_by_debug() {
 }
 
 #[test]
+fn an_encrypted_key_beside_a_trusted_certificate_is_ignored() {
+    let temp = tempfile::tempdir().unwrap();
+    let first = found_in(temp.path()).directory.identity();
+    let key = "-----BEGIN EC PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n\
+               DEK-Info: AES-128-CBC,00\n\nAAAA\n-----END EC PRIVATE KEY-----\n";
+    let read = crate::identity::authority::read_certificates;
+    assert_eq!(read(&format!("{key}{}", first.ca_pem)).unwrap(), read(&first.ca_pem).unwrap());
+}
+
+#[test]
 fn a_client_file_is_read_back_whole() {
     let temp = tempfile::tempdir().unwrap();
     let first = found_in(temp.path()).directory.identity();
@@ -150,6 +160,8 @@ fn a_client_file_is_read_back_whole() {
         text.replace('\n', " \n  "),
         text.replace("-----BEGIN", "subject: ops\n\n-----BEGIN") + "Regards",
         format!("\u{feff}{}", text.trim_end()),
+        format!("{}\n{text}", &text[..100]),
+        format!("Copy from -----BEGIN to the end:\n{text}"),
     ] {
         assert_eq!(ClientCertificate::parse(&saved).unwrap(), client, "{saved:?}");
     }
