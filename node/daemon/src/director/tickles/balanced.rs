@@ -79,6 +79,8 @@ struct Scan {
 #[derive(Default)]
 struct Scanner {
     running: Option<oneshot::Receiver<Scan>>,
+    /// The departed VIPs of a scan whose thread could not start.
+    unscanned: BTreeSet<IpAddr>,
     scans: Scans,
     /// Why the last scan failed.
     failure: Option<ListError>,
@@ -87,6 +89,10 @@ struct Scanner {
 impl Scanner {
     /// Starts a scan if VIPs have `departed`, or if the scan of the served VIPs `is_due`.
     fn start(&mut self, tickler: &Tickler, mut departed: BTreeSet<IpAddr>, is_due: bool) {
+        if !self.unscanned.is_empty() {
+            departed.extend(self.unscanned.difference(&tickler.tickles.served_vips()));
+            self.unscanned.clear();
+        }
         // Without their services, the kernel no longer counts the entries of these VIPs.
         if matches!(self.failure, Some(ListError::TooLarge)) {
             departed.clear();
@@ -95,11 +101,15 @@ impl Scanner {
             let dataplane = tickler.state.borrow().config.global.dataplane;
             let served = tickler.tickles.served_vips();
             let (sender, result) = oneshot::channel();
+            let unscanned = departed.clone();
             // The thread inherits this one's lowered priority.
             let thread = thread::Builder::new().name("balanced-scan".to_owned());
             match thread.spawn(move || sender.send(scan(dataplane, &served, departed)).is_ok()) {
                 Ok(_) => self.running = Some(result),
-                Err(error) => tracing::warn!(%error, "can't start a scan of balanced connections"),
+                Err(error) => {
+                    tracing::warn!(%error, "can't start a scan of balanced connections");
+                    self.unscanned = unscanned;
+                }
             }
         }
     }
