@@ -24,7 +24,6 @@ pub(crate) enum LeaderReply {
     Removed,
 }
 
-/// Earlier versions send only the end.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PeerLog {
     pub(crate) end: LogEnd,

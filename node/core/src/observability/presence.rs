@@ -34,7 +34,7 @@ pub enum Source {
     Journal,
     /// This node has no quorum, and polls each member. The set contains the unreachable members.
     Polling(BTreeSet<NodeId>),
-    /// No source: an election is under way, or a member's version is too old for the event journal.
+    /// No source: an election is under way.
     Unknown,
 }
 

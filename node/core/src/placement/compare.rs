@@ -352,8 +352,8 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// The director's connectivity report. `None` if the member is unreachable, is a witness, or runs
-/// an older version. Such members are left out of the comparison.
+/// The director's connectivity report. `None` if the member is unreachable, or is a witness. Such
+/// members are left out of the comparison.
 fn ways<'a>(director: &Director<'a>) -> Option<&'a Connectivity> {
     director.report?.ways.as_ref()
 }

@@ -12,7 +12,7 @@ use crate::placement::Lag;
 /// What a member sends the leader: what it can serve, and what it serves.
 #[derive(Clone, Debug)]
 pub struct ReportMessage {
-    /// The member's clock, which orders its reports. 0 from a version that does not send it.
+    /// The member's clock, which orders its reports.
     pub sent: BootNanos,
     /// The open leases.
     pub leases: Leases,
