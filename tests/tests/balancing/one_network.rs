@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
 use leasehold_lab::vm::{Kernel, with_module_in};
@@ -162,6 +162,29 @@ impl OneNetworkCluster {
         Ok(1 - old)
     }
 
+    /// Removes the only real server that has source NAT, under an open connection.
+    fn assert_last_server_drains(&self, holder: usize, global: &str) -> Result<()> {
+        let with = |real_servers: &str| {
+            format!(
+                "[global]\n{global}\n{INSTANCE}[[virtual_server]]\naddress = \"192.168.1.100:80\"\n\
+                 lb_kind = \"NAT\"\nlb_algo = \"rr\"\nreal_server = [{real_servers}]\n"
+            )
+        };
+        let host = &self.cluster.nodes()[holder].host;
+        let rules = || host.run("nft", &["list ruleset"]).ok();
+        self.cluster.force(&with("{ address = \"192.168.1.9:80\", source_nat = true }"))?;
+        until("only rs2", SOON, || rules().filter(|rules| !rules.contains("192.168.1.8")))?;
+        let (mut open, _) = until("a reply", SOON, || self.connect(VIP, 80).ok())?;
+        self.cluster.force(&with(""))?;
+        until("its rule to go", SOON, || rules().filter(|rules| !rules.contains("masquerade")))?;
+        // Long enough for a periodic pass, which could remove what the connection needs.
+        let end = Instant::now() + Duration::from_secs(3);
+        while Instant::now() < end {
+            open.write_all(b"?").and_then(|()| open.read_exact(&mut [0])).expect("an echo");
+        }
+        Ok(())
+    }
+
     fn assert_repair_and_cleanup(&self, holder: usize) -> Result<()> {
         let host = &self.cluster.nodes()[holder].host;
         host.run("nft", &["delete table inet leasehold-rules"])?;
@@ -194,14 +217,20 @@ fn through_a_failover_with_nftables() -> Result<()> {
     site.assert_repair_and_cleanup(holder)
 }
 
-#[test]
-fn through_a_failover_with_ipvs() -> Result<()> {
+fn with_ipvs_and_nftables(test: impl FnOnce() -> Result<()>) -> Result<()> {
     with_module_in(Kernel::Emulated, "ip_vs", || {
         // Loading these on demand takes the emulator longer than the daemon waits for `nft`.
         Host::new("loader")?.run(
             "modprobe",
             &["--all", "nft_ct", "nft_masq", "nft_chain_nat", "ip_vs_rr", "ip_vs_wlc"],
         )?;
+        test()
+    })
+}
+
+#[test]
+fn through_a_failover_with_ipvs() -> Result<()> {
+    with_ipvs_and_nftables(|| {
         // With connection sync the standby has the services too, which is when DR packets circle.
         let mut site = OneNetworkCluster::start(&own_real_servers(
             "lvs_sync_daemon = { interface = \"eth0\", id = 5 }",
@@ -220,6 +249,20 @@ fn through_a_failover_with_ipvs() -> Result<()> {
         };
         until("the sysctl to be restored", SOON, || sysctl().filter(|value| value.trim() == "0"))
             .map(drop)
+    })
+}
+
+#[test]
+fn a_last_server_with_its_own_source_nat_drains_with_nftables() -> Result<()> {
+    let site = nftables_site()?;
+    site.assert_last_server_drains(site.cluster.settled("web")?, "dataplane = \"nftables\"")
+}
+
+#[test]
+fn a_last_server_with_its_own_source_nat_drains_with_ipvs() -> Result<()> {
+    with_ipvs_and_nftables(|| {
+        let site = OneNetworkCluster::start("")?;
+        site.assert_last_server_drains(site.cluster.settled("web")?, "")
     })
 }
 

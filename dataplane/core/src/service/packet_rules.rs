@@ -17,8 +17,9 @@ pub struct PacketRules {
     marks: Vec<(PortSet, u32)>,
     /// By what a rule looks up: the elements of its set. Services share these rules.
     source_nat: BTreeMap<String, BTreeSet<String>>,
-    /// Also true for a service that has no real server left, whose connections may still drain.
-    has_source_nat: bool,
+    source_nat_instances: BTreeSet<String>,
+    /// The instances that have lost their source NAT, but whose removed real servers may still drain.
+    draining_instances: BTreeSet<String>,
     /// Whether a packet is tracked. Empty if all packets are.
     tracking: PortLookups,
     /// The instances that can't be served without these rules.
@@ -32,16 +33,14 @@ impl PacketRules {
         let mut vips = None;
         for server in &config.virtual_servers {
             let targets = source_nat_targets(server);
-            let has_source_nat =
-                !targets.is_empty() || (server.source_nat && server.lb_kind == Forward::Nat);
-            if !has_source_nat && !server.has_port_set() {
+            if targets.is_empty() && !server.has_port_set() {
                 continue;
             }
-            rules.has_source_nat |= has_source_nat;
             rules.marks.extend(server.port_set().zip(server.port_set_mark()));
             for (at, instance) in vips.get_or_insert_with(|| config.vip_index()).of_server(server) {
                 rules.instances.extend(instance.map(str::to_owned));
                 let Some(first) = targets.first() else { continue };
+                rules.source_nat_instances.extend(instance.map(str::to_owned));
                 let ip = header(Family::of(*first));
                 for (key, value) in connection_matches(server, at) {
                     let elements = targets.iter().map(|target| format!("{value} . {target}"));
@@ -75,9 +74,23 @@ impl PacketRules {
         self
     }
 
+    /// Goes on translating the connections that have begun under the `former` rules, until
+    /// [`end_drains`](Self::end_drains).
     #[must_use]
-    pub fn has_source_nat(&self) -> bool {
-        self.has_source_nat
+    pub fn with_connections_of(mut self, former: &Self) -> Self {
+        let lost = former.translated().filter(|name| !self.source_nat_instances.contains(*name));
+        self.draining_instances = lost.cloned().collect();
+        self
+    }
+
+    /// Call this once no removed real server has a connection left.
+    pub fn end_drains(&mut self) {
+        self.draining_instances.clear();
+    }
+
+    /// The instances whose connections may use source NAT.
+    pub fn translated(&self) -> impl Iterator<Item = &String> {
+        self.source_nat_instances.iter().chain(&self.draining_instances)
     }
 
     /// The contents of the nftables table; empty if no table is needed.
@@ -105,7 +118,7 @@ impl PacketRules {
             );
             text += &chain("clear-mark", "filter hook output priority -97", &[clear]);
         }
-        if self.has_source_nat() {
+        if !self.source_nat.is_empty() || !self.draining_instances.is_empty() {
             let rule = |(key, elements)| format!("{key} {} masquerade", set(elements));
             let mut rules: Vec<_> = self.source_nat.iter().map(rule).collect();
             if rules.is_empty() {
@@ -190,5 +203,23 @@ mod tests {
         let places = ["tcp . 10.0.0.1 . 80 : accept", "tcp . 10.0.0.1 : goto untracked"]
             .map(|element| text.find(element).expect(&text));
         assert!(places.is_sorted(), "{text}");
+    }
+
+    #[test]
+    fn source_nat_outlasts_its_last_real_server_until_the_drains_end() {
+        let mut pool = server("10.0.0.1:80", &["10.1.0.1:80", "10.1.0.2:80"]);
+        pool.lb_kind = Forward::Nat;
+        pool.real_servers[1].source_nat = true;
+        let before = PacketRules::of(&config(vec![pool.clone()]));
+        pool.real_servers.pop();
+        let without = PacketRules::of(&config(vec![pool]));
+        assert_eq!(without.chains(), "");
+
+        let draining = without.clone().with_connections_of(&before);
+        let mut changed_again = without.clone().with_connections_of(&draining);
+        assert!(changed_again.chains().contains("ct status snat accept"));
+        assert_eq!(Vec::from_iter(changed_again.translated()), ["left"]);
+        changed_again.end_drains();
+        assert_eq!(changed_again, without);
     }
 }

@@ -32,7 +32,7 @@ impl Rules {
     ) -> bool {
         let mut has_changed = false;
         if !Arc::ptr_eq(&self.config, &state.config) || has_firewalld != self.has_firewalld {
-            let mut wanted = PacketRules::of(&state.config);
+            let mut wanted = PacketRules::of(&state.config).with_connections_of(&self.wanted);
             if has_firewalld {
                 wanted = wanted.with_untracked_services(&state.config);
             }
@@ -61,9 +61,14 @@ impl Rules {
         has_changed
     }
 
+    /// Lets the next periodic reconcile remove what only removed real servers have needed.
+    pub(super) fn end_drains(&mut self) {
+        self.wanted.end_drains();
+    }
+
     /// The groups that may use source NAT.
     pub(super) fn source_nat_groups(&self, state: &State) -> impl Iterator<Item = GroupId> {
-        self.groups(state).filter(|_| self.wanted.has_source_nat())
+        self.wanted.translated().filter_map(|name| state.groups.get(name).copied())
     }
 
     pub(super) fn failures(&self) -> impl Iterator<Item = (GroupId, &str)> {
