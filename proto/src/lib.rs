@@ -14,7 +14,7 @@ mod secret;
     reason = "generated; the .proto files carry the comments"
 )]
 pub mod peer {
-    tonic::include_proto!("leasehold.peer.v1");
+    include!("../generated/leasehold.peer.v1.rs");
 }
 
 /// The control API for clients, over the node's Unix socket, or over mutual TLS.
@@ -26,8 +26,8 @@ pub mod peer {
     reason = "generated; the .proto files carry the comments"
 )]
 pub mod control {
-    tonic::include_proto!("leasehold.control.v1");
+    include!("../generated/leasehold.control.v1.rs");
 
     /// This package's encoded `FileDescriptorSet`, for reflection.
-    pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/control.bin"));
+    pub const DESCRIPTORS: &[u8] = include_bytes!("../generated/control.bin");
 }

@@ -20,6 +20,7 @@ const fn layer(rank: i8, name: &'static str) -> Layer {
 const LAYERS: &[Layer] = &[
     layer(-1, "leasehold-random"),
     layer(0, "leasehold-model"),
+    layer(0, "leasehold-proto-generator"),
     layer(0, "leasehold-fence"),
     layer(0, "leasehold-ipvs"),
     layer(0, "leasehold-lab"),

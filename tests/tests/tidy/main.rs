@@ -69,7 +69,8 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(folder).expect("a folder is readable").flatten() {
         let (path, name) = (entry.path(), entry.file_name());
         let kind = entry.file_type().expect("an entry has a kind");
-        if kind.is_dir() && name != "target" && !name.to_string_lossy().starts_with('.') {
+        let is_generated = name == "target" || name == "generated";
+        if kind.is_dir() && !is_generated && !name.to_string_lossy().starts_with('.') {
             collect(&path, files);
         } else if kind.is_file() && path.extension().is_some_and(|extension| extension == "rs") {
             files.push(path);
