@@ -246,7 +246,6 @@ pub struct ApplyRequest {
     #[prost(string, optional, tag = "13")]
     pub if_settings: ::core::option::Option<::prost::alloc::string::String>,
     /// Begins a migration from keepalived: the directors only run the configuration's checks.
-    /// Earlier versions ignore this field, so call `Migrate` first, which they refuse.
     #[prost(bool, tag = "14")]
     pub rehearse: bool,
 }
@@ -1189,8 +1188,7 @@ pub mod control_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// The old name of FailoverPreview. Members use it with each other, because older versions know
-        /// only this name.
+        /// The old name of FailoverPreview.
         pub async fn outlook(
             &mut self,
             request: impl tonic::IntoRequest<super::OutlookRequest>,
@@ -1580,7 +1578,7 @@ pub mod control_client {
             self.inner.unary(req, path, codec).await
         }
         /// The same, but fails with FAILED_PRECONDITION if the virtual server would go down, even by
-        /// concurrent calls. Returns UNIMPLEMENTED while the leader runs an older version.
+        /// concurrent calls.
         pub async fn override_keeping_service(
             &mut self,
             request: impl tonic::IntoRequest<super::OverrideRealServerRequest>,
@@ -1745,8 +1743,7 @@ pub mod control_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// The old name of MeasureTiming. Members use it with each other, because older versions know only
-        /// this name.
+        /// The old name of MeasureTiming.
         pub async fn survey(
             &mut self,
             request: impl tonic::IntoRequest<super::SurveyRequest>,
@@ -2031,8 +2028,7 @@ pub mod control_server {
             &self,
             request: tonic::Request<super::OutlookRequest>,
         ) -> std::result::Result<tonic::Response<super::OutlookResponse>, tonic::Status>;
-        /// The old name of FailoverPreview. Members use it with each other, because older versions know
-        /// only this name.
+        /// The old name of FailoverPreview.
         async fn outlook(
             &self,
             request: tonic::Request<super::OutlookRequest>,
@@ -2140,7 +2136,7 @@ pub mod control_server {
             request: tonic::Request<super::OverrideRealServerRequest>,
         ) -> std::result::Result<tonic::Response<super::Done>, tonic::Status>;
         /// The same, but fails with FAILED_PRECONDITION if the virtual server would go down, even by
-        /// concurrent calls. Returns UNIMPLEMENTED while the leader runs an older version.
+        /// concurrent calls.
         async fn override_keeping_service(
             &self,
             request: tonic::Request<super::OverrideRealServerRequest>,
@@ -2179,8 +2175,7 @@ pub mod control_server {
             &self,
             request: tonic::Request<super::SurveyRequest>,
         ) -> std::result::Result<tonic::Response<super::SurveyResponse>, tonic::Status>;
-        /// The old name of MeasureTiming. Members use it with each other, because older versions know only
-        /// this name.
+        /// The old name of MeasureTiming.
         async fn survey(
             &self,
             request: tonic::Request<super::SurveyRequest>,

@@ -66,7 +66,7 @@ pub struct RaftMessage {
     /// In the reply to PreVote: the last log index that the replying node has applied.
     #[prost(uint64, optional, tag = "4")]
     pub applied: ::core::option::Option<u64>,
-    /// The sender's. Earlier versions omit it.
+    /// The sender's.
     #[prost(message, optional, tag = "5")]
     pub history: ::core::option::Option<HistoryPosition>,
     /// In a reply: identifies the replying node's run. In a request: the receiver's run, if the sender has
@@ -249,10 +249,10 @@ pub struct RenewRequest {
     /// The caller's clock. A report that was overtaken by a later one is ignored.
     #[prost(fixed64, tag = "6")]
     pub sent: u64,
-    /// The caller's. Earlier versions omit it.
+    /// The caller's.
     #[prost(message, optional, tag = "7")]
     pub history: ::core::option::Option<HistoryPosition>,
-    /// How often the caller has stalled lately. Earlier versions omit it.
+    /// How often the caller has stalled lately.
     #[prost(uint32, optional, tag = "8")]
     pub stalls: ::core::option::Option<u32>,
 }
@@ -262,7 +262,7 @@ pub struct RenewResponse {}
 pub struct ProposeRequest {
     #[prost(bytes = "vec", tag = "1")]
     pub command: ::prost::alloc::vec::Vec<u8>,
-    /// The caller's. Earlier versions omit it.
+    /// The caller's.
     #[prost(message, optional, tag = "2")]
     pub history: ::core::option::Option<HistoryPosition>,
 }

@@ -38,8 +38,8 @@ impl Merge<'_> {
                 self.exclude(members[0].router, node);
             }
         }
-        // keepalived moves nothing between equals. Earlier versions refuse the setting, so it is
-        // written only where it has an effect.
+        // keepalived moves nothing between equals. The setting is written only where it has an
+        // effect.
         for name in rebalanced(&self.config) {
             self.config.instances.entry(name).and_modify(|instance| instance.rebalance = false);
         }

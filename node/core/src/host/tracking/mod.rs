@@ -437,7 +437,7 @@ impl Evaluator<'_> {
                 (ItemState::Healthy, true) if code == Code::RoleStandby => {
                     fault("shows the opposite role")
                 }
-                // Keep this text: `predict_report` compares it with the faults of older members.
+                // Keep this text: `predict_report` compares it with the faults of other members.
                 (ItemState::Healthy, true) => fault("is well, and must not be"),
                 (ItemState::Healthy, false)
                 | (ItemState::Failed(_), true)
