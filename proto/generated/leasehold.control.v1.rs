@@ -294,7 +294,7 @@ pub struct ReloadRequest {
     /// As in `ApplyRequest`. With it, a changed arbiter is not taken.
     #[prost(uint64, optional, tag = "4")]
     pub confirm_within_ms: ::core::option::Option<u64>,
-    /// Do not let the directors try the change.
+    /// Do not let the directors try the change, and accept a value that was set and taken back.
     #[prost(bool, tag = "5")]
     pub force: bool,
 }

@@ -8,7 +8,8 @@ use super::Output;
 pub(crate) struct Reload {
     #[command(flatten)]
     pub(crate) options: FileOptions,
-    /// Do not let the directors validate the file, and ask nothing.
+    /// Do not let the directors validate the file, and ask nothing. Also accept a value that a
+    /// command has set and taken back.
     #[arg(long)]
     pub(crate) force: bool,
 }

@@ -1,5 +1,6 @@
 //! Connects to a daemon: to the local daemon over its Unix socket, or to a remote daemon over TLS.
 
+use std::error::Error;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -93,7 +94,10 @@ impl Target {
                 .max_encoding_message_size(MESSAGE_LIMIT);
             work(client).await.map_err(|status| {
                 let message = with_advice(&status, self.verify_with);
-                CallError(reworded(&status, message)).into()
+                let error = reworded(&status, message);
+                let may_be_applied = self.verify_with.is_some() && status.source().is_some();
+                CallError(if may_be_applied { Advice::CheckOutcome.add_to(error) } else { error })
+                    .into()
             })
         };
         match self.verify_with {
@@ -164,7 +168,7 @@ fn with_advice(status: &tonic::Status, verify_with: Option<&str>) -> String {
     let verify = |command: &str| format!("check with `leasehold {command}` before you try again");
     // A status with a source is a transport error. Report the source, because the status's own
     // message is uninformative.
-    if let Some(source) = std::error::Error::source(status) {
+    if let Some(source) = status.source() {
         let reason = format!(
             "the daemon did not reply ({}): it exited, is cut off or has too many clients",
             cause(source)
@@ -190,6 +194,11 @@ fn unreachable(address: &str, error: &tonic::transport::Error) -> anyhow::Error 
 /// The code of the daemon's error, unless the call failed in another way.
 pub(crate) fn code_of(error: &anyhow::Error) -> Option<Code> {
     error.downcast_ref().map(|CallError(status)| status.code())
+}
+
+/// Whether the call may have changed the cluster, although it has failed.
+pub(crate) fn may_be_applied(error: &anyhow::Error) -> bool {
+    error.downcast_ref().is_some_and(|CallError(status)| Advice::CheckOutcome.is_in(status))
 }
 
 /// Why the daemon has refused the call, if the refusal has a code.

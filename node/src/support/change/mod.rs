@@ -19,7 +19,7 @@ use leasehold_proto::control::{ApplyRequest, ApplyResponse, PreflightResult};
 use tonic::Code;
 
 pub(crate) use self::print::Wording;
-use super::client::{code_of, refusal_of};
+use super::client::{code_of, may_be_applied, refusal_of};
 use super::question::{ask_yes, can_ask};
 use crate::args::Safeguards;
 
@@ -210,6 +210,7 @@ impl Change<'_> {
         is_optional
             && matches!(code_of(error), Some(Code::FailedPrecondition | Code::Unavailable))
             && refusal_of(error) != Some(RefusalCode::Outage)
+            && !may_be_applied(error)
     }
 }
 

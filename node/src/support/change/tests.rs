@@ -2,6 +2,8 @@
 
 use std::cell::{Cell, RefCell};
 
+use leasehold_daemon::api::errors::Advice;
+
 use super::*;
 use crate::support::client::CallError;
 
@@ -197,6 +199,15 @@ fn a_repair_that_is_refused_for_an_outage_stays_refused() {
         Err(CallError(leasehold_proto::refusal::with_code(RefusalCode::Outage, status)).into())
     });
     assert_eq!(refused.expect_err("a refusal").to_string(), OUTAGE);
+}
+
+#[test]
+fn a_repair_that_may_have_been_applied_is_not_sent_again() {
+    let lost = Change { is_repair: true, ..SCRIPT }.make(|request| {
+        assert!(request.keep_serving);
+        Err(CallError(Advice::CheckOutcome.add_to(tonic::Status::unavailable("no reply"))).into())
+    });
+    assert_eq!(lost.expect_err("an unknown outcome").to_string(), "no reply");
 }
 
 #[test]

@@ -121,8 +121,10 @@ impl VirtualServers {
     /// Programs the rules beside the balancer, if they have changed or `is_periodic`. Returns whether
     /// they have changed.
     pub(crate) fn put_rules(&mut self, desired: &Desired, is_periodic: bool) -> bool {
-        // A periodic pass follows a `put`, which has found the real servers that drain.
-        if is_periodic && (self.drains.is_empty() || self.table.is_empty()) {
+        // A periodic pass follows a `put`, which has updated the drains. Only IPVS has any, since the
+        // nftables balancer goes on translating by itself.
+        let is_draining = self.is_ipvs() && !self.table.is_empty() && !self.drains.is_empty();
+        if is_periodic && !is_draining {
             self.rules.end_drains();
         }
         let has_firewalld = self.forwarding.firewalld.is_running();
