@@ -16,6 +16,15 @@ fn with_check(script: &str) -> Setup {
     setup
 }
 
+fn spare_keepaliveds_children(site: &KeepalivedHosts) -> Result<()> {
+    for director in &site.directors {
+        let drop_in = "/etc/systemd/system/keepalived.service.d/override.conf";
+        director.write(drop_in, "[Service]\nKillMode=process\n");
+        director.run("systemctl daemon-reload")?;
+    }
+    Ok(())
+}
+
 #[test]
 fn the_former_master_restarts_a_service_that_notify_stop_has_ended() -> Result<()> {
     let site = KeepalivedHosts::start(Setup::read("notify_stop_fails_the_check"))?;
@@ -37,6 +46,8 @@ fn the_former_master_restarts_a_service_that_notify_stop_has_ended() -> Result<(
 #[test]
 fn a_switch_that_ends_the_service_is_refused_and_fails_if_it_is_forced() -> Result<()> {
     let site = KeepalivedHosts::start(Setup::read("notify_stop_stops_the_service"))?;
+    // keepalived exits without waiting for notify_stop, so systemd could kill that before it has acted.
+    spare_keepaliveds_children(&site)?;
     site.rehearse()?;
     edit(&site, "/notify_master/d")?;
     assert_refused(site.migrate("switch --ignore-failing-checks"), "--accept notify-stop");
@@ -108,11 +119,7 @@ fn a_forced_switch_ends_what_belongs_to_keepaliveds_unit_and_fails() -> Result<(
 fn what_belongs_to_keepaliveds_unit_survives_the_switch_after_the_remedies() -> Result<()> {
     let site = rehearse_with_objections()?;
     site.shell(0, "sed -i /PartOf/d /etc/systemd/system/helper.service")?;
-    for director in &site.directors {
-        let drop_in = "/etc/systemd/system/keepalived.service.d/override.conf";
-        director.write(drop_in, "[Service]\nKillMode=process\n");
-        director.run("systemctl daemon-reload")?;
-    }
+    spare_keepaliveds_children(&site)?;
     site.wait_until_passing();
     switch(&site, || site.migrate("switch").map(drop))?;
     site.shell(0, "systemctl is-active helper").map(drop)
