@@ -222,8 +222,15 @@ codes! {
     RealServerLacksVip, "real_server_lacks_vip", Warning, [],
         "run `leasehold realserver up --persist` with that VIP on the real server, and check its \
          firewall";
+    VipCannotReachServer, "vip_cannot_reach_server", Warning, [],
+        "give the instance a VIP on that server's network and name it in `source_nat`, or route \
+         the VIP from the server through the directors, or set `source_nat = true`";
     ConntrackFull, "conntrack_full", Warning, [],
         "raise net.netfilter.nf_conntrack_max, or shorten the timeouts";
+    SourcePortsLow, "source_ports_low", Warning, [],
+        "set `source_nat = \"vip\"`, or list more VIPs in `source_nat`, or add real servers";
+    DescriptorsLow, "descriptors_low", Warning, [],
+        "raise LimitNOFILE in the daemon's unit, or fs.file-max";
     Flapping, "flapping", Notice, [],
         "set the `preempt_delay_ms` or the ttl that the problem names";
     CloudUnattached, "cloud_unattached", Warning, [RefusesClients],

@@ -99,6 +99,9 @@ pub enum Fact {
     UnansweredServices(BTreeMap<String, Problem>),
     /// The held instances with a DR or TUN real server that completes no handshake.
     ServersWithoutVip(BTreeMap<String, Problem>),
+    /// The held instances with a real server that the holder reaches from its own address, but not
+    /// from the VIP that source NAT uses.
+    UnreachableFromVip(BTreeMap<String, Problem>),
     RealServers {
         down: Down,
         too_few: BTreeMap<String, Condition>,
@@ -205,6 +208,7 @@ impl ReportWriter {
             Fact::RefusedRoutes(reasons) => self.replace_each(Code::RouteRefused, &reasons),
             Fact::UnansweredServices(all) => self.replace_each(Code::NatUnanswered, &all),
             Fact::ServersWithoutVip(all) => self.replace_each(Code::RealServerLacksVip, &all),
+            Fact::UnreachableFromVip(all) => self.replace_each(Code::VipCannotReachServer, &all),
             Fact::Hooks(failures) => self.replace_each(Code::HookFailed, &failures),
             Fact::KilledScripts(reasons) => self.replace_each(Code::NotifyKilled, &reasons),
             Fact::UnstartableScripts(all) => self.replace_subjects(Code::NotifyCannotStart, &all),
