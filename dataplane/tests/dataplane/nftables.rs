@@ -121,7 +121,8 @@ fn more_services_need_no_more_rules_for_source_nat() {
     let rules = [0, 500].map(|count| {
         let more = (1000..1000 + count)
             .map(|port| server(&format!("10.0.0.1:{port}"), Protocol::Tcp, &[("10.1.0.1:80", 1)]));
-        let servers = more.chain(all()).map(|server| VirtualServer { source_nat: true, ..server });
+        let servers =
+            more.chain(all()).map(|server| VirtualServer { source_nat: true.into(), ..server });
         let config = Config { virtual_servers: servers.collect(), ..Config::default() };
         nft(&[&format!("table inet t{count} {{\n{}}}", PacketRules::of(&config).chains())]);
         nft(&[&format!("list table inet t{count}")]).matches("masquerade").count()

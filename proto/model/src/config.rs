@@ -94,6 +94,9 @@ pub struct Global {
     /// Whether the holder may switch on the IPVS sysctl of this name. Default: true.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expire_nodest_conn: Option<bool>,
+    /// Whether directors may raise conntrack's limit and buckets. Default: true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub raise_conntrack_max: Option<bool>,
     /// VIPs behind the BPF fence get a lifetime that needs no renewal.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub long_vip_lifetime: bool,

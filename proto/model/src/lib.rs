@@ -34,6 +34,7 @@ mod secret;
 mod service_match;
 mod shared_map;
 mod sorted;
+mod source_nat;
 mod time;
 mod track;
 mod tracked_item;
@@ -74,6 +75,7 @@ pub use secret::SecretUrl;
 pub use service_match::{ServiceMatch, VipIndex};
 pub use shared_map::SharedMap;
 pub use sorted::{Difference, Keyed, Sorted};
+pub use source_nat::SourceNat;
 pub use time::BootNanos;
 pub use track::{
     ParamMatch, SyncGroup, SyncGroupDirector, TrackFile, TrackProcess, TrackScript, Tracking,

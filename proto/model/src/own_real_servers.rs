@@ -2,6 +2,9 @@
 //!
 //! With DR or TUN such a director would send from the VIP without the lease, which its fence
 //! prevents. It is therefore reached by NAT and source NAT, and its replies pass the holder's fence.
+//!
+//! A director is never sent connections from a VIP either: once it holds that VIP, they would come
+//! from its own address.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -32,10 +35,7 @@ impl Config {
                     at.family() == Family::of(ip)
                         && name.is_some_and(|name| !self.instances[name].shared)
                 };
-                // A loopback address and a VIP mean the holder itself.
-                !ip.is_loopback()
-                    && vips.of(ip).is_none()
-                    && vips.of_server(server).into_iter().all(can_use_nat)
+                !vips.means_a_holder(ip) && vips.of_server(server).into_iter().all(can_use_nat)
             });
         }
         found
@@ -56,5 +56,39 @@ impl Config {
             }
         }
         config
+    }
+
+    /// Those of `addresses` that belong to a real server or a sorry server that would see a VIP as
+    /// its client.
+    #[must_use]
+    pub fn reached_from_vip(&self, addresses: &BTreeSet<IpAddr>) -> BTreeSet<IpAddr> {
+        let mut servers =
+            self.virtual_servers.iter().filter(|it| it.source_nat.uses_vips()).peekable();
+        if servers.peek().is_none() {
+            return BTreeSet::new();
+        }
+        let vips = self.vip_index();
+        let targets = servers.flat_map(|server| vips.nat_sources(server));
+        let from_vip = targets.filter(|(_, source)| source.uses_vips());
+        from_vip.map(|(address, _)| address.ip()).filter(|ip| addresses.contains(ip)).collect()
+    }
+
+    /// Masquerades the servers among `directors` that would see a VIP as their client.
+    pub fn masquerade_to(&mut self, directors: &BTreeSet<IpAddr>) {
+        let is_affected = |server: &&VirtualServer| {
+            let mut targets = server.nat_targets();
+            targets.any(|(address, source)| source.uses_vips() && directors.contains(&address.ip()))
+        };
+        let keys =
+            Vec::from_iter(self.virtual_servers.iter().filter(is_affected).map(VirtualServer::key));
+        for key in keys {
+            let Some(server) = self.virtual_servers.get_mut(&key) else { continue };
+            for real in &mut server.real_servers {
+                real.source_nat |= directors.contains(&real.address.ip());
+            }
+            if let Some(sorry) = &mut server.sorry_server {
+                sorry.is_director = directors.contains(&sorry.address.ip());
+            }
+        }
     }
 }

@@ -11,6 +11,7 @@ use crate::end_connections::EndConnections;
 use crate::pool_check::PoolCheck;
 use crate::port_set::PortRange;
 use crate::sorted::Keyed;
+use crate::source_nat::SourceNat;
 
 /// Identifies a virtual server; see [`VirtualServer::key`].
 pub type ServerKey = (Service, Protocol);
@@ -37,9 +38,9 @@ pub struct VirtualServer {
     /// The default forwarding method of the real servers.
     #[serde(default)]
     pub lb_kind: Forward,
-    /// With NAT, real servers see the holder's address in place of the client's.
+    /// With NAT, real servers see this address in place of the client's.
     #[serde(default, skip_serializing_if = "is_default")]
-    pub source_nat: bool,
+    pub source_nat: SourceNat,
     #[serde(default, skip_serializing_if = "SchedulerFlags::is_none")]
     pub flags: SchedulerFlags,
     /// One-packet scheduling: each datagram is scheduled separately. UDP only.
@@ -252,6 +253,9 @@ pub struct SorryServer {
     /// Keep the sorry server in the kernel's table, with weight 0, while it is not needed.
     #[serde(default, skip_serializing_if = "is_default")]
     pub inhibit: bool,
+    /// Set only by [`crate::Config::masquerade_to`], and never stored.
+    #[serde(skip)]
+    pub is_director: bool,
 }
 
 /// A command line, and the user and group to run it as.
@@ -276,6 +280,7 @@ pub struct RealServer {
     /// The forwarding method. Default: that of the virtual server.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lb_kind: Option<Forward>,
+    /// Masquerade, whatever the virtual server's setting is.
     #[serde(default, skip_serializing_if = "is_default")]
     pub source_nat: bool,
     /// Above this number of connections the server gets no new ones; 0: no limit.
@@ -304,7 +309,7 @@ pub struct RealServer {
 }
 
 // The history can hold hundreds of thousands of servers, so large and rare settings are boxed.
-const _: () = assert!(size_of::<RealServer>() <= 128 && size_of::<VirtualServer>() <= 320);
+const _: () = assert!(size_of::<RealServer>() <= 128 && size_of::<VirtualServer>() <= 344);
 
 impl Scheduler {
     pub const ALL: [Self; 14] = [
@@ -385,6 +390,14 @@ impl SchedulerFlags {
     }
 }
 
+impl SorryServer {
+    /// A sorry server with default settings.
+    #[must_use]
+    pub fn new(address: SocketAddr) -> Self {
+        Self { address, lb_kind: None, inhibit: false, is_director: false }
+    }
+}
+
 impl RealServer {
     /// A real server with weight 1 and no checks.
     #[must_use]
@@ -419,7 +432,7 @@ impl VirtualServer {
             instance: None,
             lb_algo: Scheduler::default(),
             lb_kind: Forward::default(),
-            source_nat: false,
+            source_nat: SourceNat::Off,
             flags: SchedulerFlags::default(),
             ops: false,
             persistence: None,

@@ -82,7 +82,7 @@ fn the_last_usable_real_server_is_kept() -> Result<()> {
     script(&format!("vs add {POOL}"), &["exit 0"])?;
     let reals = ["192.168.1.8", "192.168.1.9"];
     for real in reals {
-        script(&format!("rs add {POOL} {real}"), &["has no check", "source_nat=true", "exit 0"])?;
+        script(&format!("rs add {POOL} {real}"), &["has no check", "source_nat=vip", "exit 0"])?;
     }
     // This real server is in service, but of no use.
     script(

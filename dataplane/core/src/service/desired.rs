@@ -140,7 +140,9 @@ impl Pool {
 
     /// With `inhibit`, a sorry server that is not needed stays at weight 0.
     fn add_sorry_server(&mut self, server: &VirtualServer, is_needed: bool) {
-        let Some(SorryServer { address, lb_kind, inhibit }) = server.sorry_server else { return };
+        let Some(SorryServer { address, lb_kind, inhibit, .. }) = server.sorry_server else {
+            return;
+        };
         let is_real = server.real_servers.iter().any(|real| real.address == address);
         if !is_needed && (!inhibit || is_real) {
             return;

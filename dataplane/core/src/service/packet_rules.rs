@@ -149,8 +149,9 @@ fn ports_of(server: &VirtualServer, address: IpAddr, port: u16) -> PortSet {
 }
 
 fn source_nat_targets(server: &VirtualServer) -> BTreeSet<IpAddr> {
-    let real = server.real_servers.iter().filter(|real| server.source_nat || real.source_nat);
-    let sorry = if server.source_nat { server.sorry_server.as_ref() } else { None };
+    let real =
+        server.real_servers.iter().filter(|real| server.source_nat.is_on() || real.source_nat);
+    let sorry = if server.source_nat.is_on() { server.sorry_server.as_ref() } else { None };
     real.map(|real| (real.address, real.lb_kind))
         .chain(sorry.map(|sorry| (sorry.address, sorry.lb_kind)))
         .filter(|(_, kind)| kind.unwrap_or(server.lb_kind) == Forward::Nat)

@@ -126,6 +126,7 @@ pub(crate) fn track_script(script: &mut TrackScript) {
 pub(crate) fn global(global: &mut Global) {
     global.vrrp_version = global.vrrp_version.filter(|version| *version != VrrpVersion::V2);
     global.expire_nodest_conn.take_if(|is_allowed| *is_allowed);
+    global.raise_conntrack_max.take_if(|is_allowed| *is_allowed);
     let timeout = &mut global.alerts.smtp_connect_timeout_ms;
     *timeout = timeout.filter(|timeout| *timeout != DEFAULT_SMTP_TIMEOUT_MS);
     global.alerts.notify_timeout_ms.take_if(|timeout| *timeout == Alerts::NOTIFY_TIMEOUT_MS);

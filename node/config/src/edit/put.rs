@@ -194,7 +194,7 @@ fn remove(
         }
         _ => return Err(format!("{name} is not a list; use {name}= to unset it")),
     }
-    if !is_empty(&before) {
+    if !is_empty(&before) || matches!(kind, Kind::Plain(Plain::WordOrAddresses)) {
         map.insert(name.to_owned(), before);
     }
     Ok(())

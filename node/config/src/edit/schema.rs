@@ -52,6 +52,8 @@ pub(super) enum Plain {
     /// A choice that the document spells in lower case. Commands take any case.
     Lower,
     BooleanOrText,
+    /// A boolean, a lower-case word, or a list of IP addresses, which must not become empty.
+    WordOrAddresses,
     /// A route or a rule: a line of words, or the equivalent table.
     Line,
 }
@@ -104,6 +106,11 @@ impl Kind {
                 Some(table) if table.short == Short::Never => Self::Plain(Plain::Line),
                 Some(_) => Self::of(long),
                 None if matches!(**short, Shape::Boolean) => Self::Plain(Plain::BooleanOrText),
+                None if matches!(**long, Shape::List(_))
+                    && matches!(**short, Shape::Either(..)) =>
+                {
+                    Self::Plain(Plain::WordOrAddresses)
+                }
                 None => Self::of(short),
             },
         }

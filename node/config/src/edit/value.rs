@@ -13,7 +13,7 @@ use crate::words::switch;
 /// If the text fits no form of `kind`.
 pub(super) fn of(kind: &Kind, text: &str) -> Result<Node, String> {
     match kind {
-        Kind::Plain(kind) => Ok(of_plain(*kind, text)),
+        Kind::Plain(kind) => of_plain(*kind, text),
         Kind::List(item) => list(text, |text| of(item, text)),
         Kind::Tables(table) => list(text, |text| parse_table(table, text)),
         Kind::Table(table) => parse_table(table, text),
@@ -21,8 +21,8 @@ pub(super) fn of(kind: &Kind, text: &str) -> Result<Node, String> {
     }
 }
 
-fn of_plain(kind: Plain, text: &str) -> Node {
-    match kind {
+fn of_plain(kind: Plain, text: &str) -> Result<Node, String> {
+    Ok(match kind {
         Plain::Boolean => boolean(text),
         Plain::Number => number(text),
         Plain::Text | Plain::Line => plain(text),
@@ -30,7 +30,9 @@ fn of_plain(kind: Plain, text: &str) -> Node {
         Plain::Lower => Node::text(&text.to_lowercase()),
         Plain::BooleanOrText if switch(text).is_some() => boolean(text),
         Plain::BooleanOrText => plain(text),
-    }
+        Plain::WordOrAddresses if text.contains(['.', ':', '[']) => list(text, |it| Ok(plain(it)))?,
+        Plain::WordOrAddresses => boolean(&text.to_lowercase()),
+    })
 }
 
 fn boolean(text: &str) -> Node {

@@ -1,6 +1,5 @@
-//! Records in the log which DR and TUN real servers are this director, so that any holder knows.
+//! Records in the log which real servers are this director, so that any holder knows.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use leasehold_model::MemberReport;
@@ -26,12 +25,7 @@ pub(crate) async fn record(
             .own_addresses
             .clone();
         let state = states.borrow_and_update().clone();
-        let mut addresses = BTreeSet::new();
-        if state.has_several_directors() {
-            addresses.extend(
-                state.config.replying_from_vip(&own).iter().map(|(_, real)| real.address.ip()),
-            );
-        }
+        let addresses = state.real_servers_among(&own);
         let is_recorded = state.own_real_servers.get(&node).into_iter().flatten().eq(&addresses);
         let command = Command::OwnRealServers { node, addresses: Vec::from_iter(addresses) };
         if is_recorded {

@@ -49,7 +49,9 @@ fn pairs(config: &Config) -> BTreeSet<Pair> {
                 ServiceMatch::Fwmark { .. } => None,
             })
             .collect();
-        for real in nat_servers(server).filter(|real| !server.source_nat && !real.source_nat) {
+        for real in
+            nat_servers(server).filter(|real| !server.source_nat.is_on() && !real.source_nat)
+        {
             let same = vips.iter().filter(|vip| vip.is_ipv4() == real.address.is_ipv4());
             pairs.extend(same.map(|vip| (*vip, real.address)));
         }

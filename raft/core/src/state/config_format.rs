@@ -60,7 +60,7 @@ structs! {
     Global {
         router_id, vrrp_mcast_group4, vrrp_mcast_group6, vrrp_version, garp, garp_interval_us,
         gna_interval_us, alerts, dataplane, lvs_sync_daemon, lvs_timeouts, drain_timeout_ms,
-        cluster_name, tickle, long_vip_lifetime, expire_nodest_conn,
+        cluster_name, tickle, long_vip_lifetime, expire_nodest_conn, raise_conntrack_max: 13,
     }
     Garp {
         master_delay_s, master_repeat, master_refresh_s, master_refresh_repeat, lower_prio_delay_s,
@@ -142,7 +142,8 @@ structs! {
     MiscCheck { script, timeout_ms, dynamic }
     FileCheck { track_file, weight }
     Damping { flaps, window_ms, hold_ms }
-    SorryServer { address, lb_kind, inhibit }
+    // `is_director` is never stored.
+    SorryServer { address, lb_kind, inhibit, is_director }
     RealServer {
         address, weight, lb_kind, uthreshold, lthreshold, inhibit_on_failure, alpha, virtualhost,
         notify_up, notify_down, smtp_alert, checks, source_nat,
@@ -184,6 +185,7 @@ enums! {
     }
     HttpVersion { Http10, Http10Close, Http11, Http2 }
     RecordType { A, Ns, Cname, Soa, Mx, Txt, Aaaa, Rrsig, Dnskey }
+    SourceNat { Off, Masquerade, OwnVip: 13, Vips(value): 13 }
     EndConnections { WhenDead, WhenDown, Never }
 }
 

@@ -131,7 +131,7 @@ fn name(text: &str) -> RealName {
 }
 
 fn sorry(inhibit: bool) -> Option<SorryServer> {
-    Some(SorryServer { address: at("10.1.0.9:80"), lb_kind: None, inhibit })
+    Some(SorryServer { inhibit, ..SorryServer::new(at("10.1.0.9:80")) })
 }
 
 fn damping(flaps: u32) -> Option<Damping> {

@@ -140,7 +140,7 @@ fn a_server_that_returns_and_fails_again_keeps_its_new_connections() {
 
 #[test]
 fn healthy_servers_keep_their_connections_beside_the_sorry_server() {
-    let sorry = SorryServer { address: at("10.1.0.9:80"), lb_kind: None, inhibit: false };
+    let sorry = SorryServer::new(at("10.1.0.9:80"));
     let end_connections = EndConnections::WhenDown;
     let server = VirtualServer { quorum: 3, sorry_server: Some(sorry), end_connections, ..pool() };
     let service = failing(server, Fault::Down).into_values().next().unwrap();

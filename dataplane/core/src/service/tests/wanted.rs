@@ -54,7 +54,7 @@ fn an_instance_that_is_named_serves_any_address() {
 #[test]
 fn the_sorry_server_serves_alone_when_nobody_else_can() {
     let mut virtual_server = server("10.0.0.1:80", &["10.1.0.1:80"]);
-    let sorry = SorryServer { address: at("10.1.0.9:80"), lb_kind: None, inhibit: false };
+    let sorry = SorryServer::new(at("10.1.0.9:80"));
     virtual_server.sorry_server = Some(sorry);
     let mut config = config(vec![virtual_server]);
     let servers = |config: &Config, verdict| {

@@ -16,6 +16,7 @@ mod real_server;
 mod routing;
 mod service;
 mod shared;
+mod source_nat;
 mod text;
 mod track;
 mod virtual_server;

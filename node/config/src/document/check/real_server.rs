@@ -23,7 +23,7 @@ impl Check {
         }
         let is_nat = |real: &RealServer| real.lb_kind == Some(Forward::Nat);
         self.source_nat(
-            server.source_nat,
+            server.source_nat.is_on(),
             server.lb_kind == Forward::Nat || server.real_servers.iter().any(is_nat),
         );
         let mut seen: BTreeMap<SocketAddr, usize> = BTreeMap::new();

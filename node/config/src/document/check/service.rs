@@ -50,6 +50,7 @@ impl Check {
                         check.unique_service(server, &matches, &mut seen);
                     });
                     check.owning_instance(config, server, &matches, &vip_index);
+                    check.source_vips(config, server, &matches, &vip_index);
                     check.virtual_server(config, server, &matches);
                 });
             }

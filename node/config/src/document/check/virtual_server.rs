@@ -53,7 +53,7 @@ impl Check {
         }
         let reals = || server.real_servers.iter();
         let is_udp = server.protocol == Protocol::Udp || !has_address(matches);
-        if server.source_nat || reals().any(|real| real.source_nat) {
+        if server.source_nat.is_on() || reals().any(|real| real.source_nat) {
             self.error_at(
                 "ops",
                 "ops can't be used with source_nat, which needs a connection for the replies",

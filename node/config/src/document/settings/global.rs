@@ -46,6 +46,10 @@ pub(super) fn global() -> Settings<Global> {
         /// Whether the holder may switch on `net.ipv4.vs.expire_nodest_conn`, which applies to the
         /// whole host. Without it, IPVS can't end or move the connections of a failed real server.
         expire_nodest_conn: boolean().or("true"),
+        /// Where a service needs conntrack, each director raises `net.netfilter.nf_conntrack_max`
+        /// and `nf_conntrack_buckets` to what a sixteenth of its memory holds, and never lowers
+        /// them. `false` forbids that.
+        raise_conntrack_max: boolean().or("true"),
         /// How long IPVS remembers idle connections. A timeout that is absent or 0 keeps the
         /// kernel's value.
         lvs_timeouts: lvs_timeouts(),

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use leasehold_model::{
     Damping, EndConnections, Family, Forward, Fwmark, GroupEntry, Persistence, PortRange, Protocol,
-    RealServer, Scheduler, SchedulerFlags, Service, SorryServer, Tunnel, TunnelChecksum,
+    RealServer, Scheduler, SchedulerFlags, Service, SorryServer, SourceNat, Tunnel, TunnelChecksum,
     TunnelKind, VirtualServer, VirtualServerGroup,
 };
 
@@ -41,9 +41,11 @@ pub(super) fn virtual_server() -> Settings<VirtualServer> {
         lb_algo: choice(Scheduler::ALL.map(|algo| (algo.name(), algo))).alias("lvs_sched"),
         /// The forwarding method. `"TUN"` is an IPIP tunnel.
         lb_kind: forward().alias("lvs_method"),
-        /// With NAT, real servers see the holder's address in place of the client's, so they can
-        /// have any gateway.
-        source_nat: boolean(),
+        /// With NAT, the address that real servers see in place of the client's, so that they can
+        /// have any gateway. `"vip"`: the service's own VIP. A list: any of these VIPs of its
+        /// instance, each with ports of its own. `true`: the holder's address, which a real server
+        /// that is a director always sees.
+        source_nat: source_nat(),
         /// The scheduler's flags: `sh-port`, `sh-fallback`, `mh-port`, `mh-fallback`, or `flag-1`
         /// to `flag-3`.
         flags: Dependent(|server: &VirtualServer| flags(server.lb_algo)),
@@ -96,6 +98,25 @@ pub(super) fn virtual_server() -> Settings<VirtualServer> {
     })
 }
 
+fn source_nat() -> Codec<SourceNat> {
+    const FORMS: &str = "true, false, \"vip\" or a list of VIPs";
+    let switch = boolean().expecting(FORMS).short_for(SourceNat::from, SourceNat::is_on);
+    let own = custom_text(
+        Shape::Choice(vec![SourceNat::OWN_VIP]),
+        |text, at| {
+            let message = format!("{text:?} is not a valid source_nat");
+            let form = (text == SourceNat::OWN_VIP).then_some(SourceNat::OwnVip);
+            form.or_else(|| at.refuse(message, &format!("expected {FORMS}")))
+        },
+        |form| (*form == SourceNat::OwnVip).then(|| SourceNat::OWN_VIP.to_owned()),
+    );
+    let listed = list(from_str("an IP address")).map(SourceNat::Vips, |form| {
+        let SourceNat::Vips(vips) = form else { return None };
+        Some(vips.clone())
+    });
+    either(either(switch, own), listed)
+}
+
 fn end_connections() -> Codec<EndConnections> {
     choice([
         ("when_dead", EndConnections::WhenDead),
@@ -121,7 +142,8 @@ pub(super) fn real_server() -> Settings<RealServer> {
         weight: number(0..=65535),
         /// The forwarding method.
         lb_kind: forward().or(INHERITED).alias("lvs_method"),
-        /// With NAT, the real server sees the holder's address in place of the client's.
+        /// With NAT, `true` lets the real server see the holder's address in place of the
+        /// client's or a VIP.
         source_nat: boolean().default_means(INHERITED),
         /// Above this many connections the real server gets no new connections; 0 for no limit.
         uthreshold: number(0..=u32::MAX),
@@ -356,8 +378,7 @@ fn damping() -> Codec<Damping> {
 }
 
 fn sorry_server() -> Codec<SorryServer> {
-    let plain = |address| SorryServer { address, lb_kind: None, inhibit: false };
-    let long = settings! { plain(UNREAD);
+    let long = settings! { SorryServer::new(UNREAD);
         /// The address of the sorry server.
         address: socket().essential(),
         /// The forwarding method.
@@ -365,7 +386,7 @@ fn sorry_server() -> Codec<SorryServer> {
         /// While the sorry server is not in use, it stays in the kernel's table, with weight 0.
         inhibit: boolean().alias("sorry_server_inhibit"),
     };
-    let short = socket().short_for(plain, |server| server.address);
+    let short = socket().short_for(SorryServer::new, |server| server.address);
     either(short, long.short_table("a sorry server", Short::Value("address")))
 }
 

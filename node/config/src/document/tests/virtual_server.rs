@@ -6,7 +6,8 @@ use std::net::{IpAddr, SocketAddr};
 use leasehold_model::{
     Damping, Dataplane, EndConnections, Family, Forward, Fwmark, Global, GroupEntry, LvsTimeouts,
     Persistence, PortRange, Protocol, RealServer, Scheduler, SchedulerFlags, Script, Service,
-    SorryServer, SyncDaemon, Tunnel, TunnelChecksum, TunnelKind, VirtualServer, VirtualServerGroup,
+    SorryServer, SourceNat, SyncDaemon, Tunnel, TunnelChecksum, TunnelKind, VirtualServer,
+    VirtualServerGroup,
 };
 use proptest::option::of;
 use proptest::prelude::*;
@@ -72,6 +73,11 @@ fn any_ending() -> impl Strategy<Value = EndConnections> {
     select(vec![EndConnections::WhenDead, EndConnections::WhenDown, EndConnections::Never])
 }
 
+fn any_source_nat() -> impl Strategy<Value = SourceNat> {
+    let list = prop::collection::vec(any::<IpAddr>(), 0..3).prop_map(SourceNat::Vips);
+    prop_oneof![any::<bool>().prop_map(SourceNat::from), Just(SourceNat::OwnVip), list]
+}
+
 fn any_persistence() -> impl Strategy<Value = Persistence> {
     let persistence = (1..=2_147_483u32, of(1..=128u8), of(select(vec!["sip", "x"])));
     persistence.prop_map(|(timeout_s, granularity, engine)| Persistence {
@@ -97,7 +103,7 @@ fn any_server() -> impl Strategy<Value = VirtualServer> {
         of(".{0,5}"),
         ports,
         of(select(Protocol::ALL.to_vec())),
-        any::<bool>(),
+        any_source_nat(),
     );
     let flags = (any::<bool>(), any::<bool>(), any::<bool>())
         .prop_map(|(flag_1, flag_2, flag_3)| SchedulerFlags { flag_1, flag_2, flag_3 });
@@ -109,8 +115,11 @@ fn any_server() -> impl Strategy<Value = VirtualServer> {
         (any::<bool>(), of(any::<bool>()), of(damping), of(any_pool_check()), any_ending());
     let quorum = (1..=u32::MAX, any::<u32>(), of(any_script()), of(any_script()));
     let sorry = (any_address(), of(any_kind()), any::<bool>());
-    let sorry =
-        sorry.prop_map(|(address, lb_kind, inhibit)| SorryServer { address, lb_kind, inhibit });
+    let sorry = sorry.prop_map(|(address, lb_kind, inhibit)| SorryServer {
+        lb_kind,
+        inhibit,
+        ..SorryServer::new(address)
+    });
     let reals = prop::collection::vec(any_real(), 0..3);
     (first, second, switches, quorum, health, of(sorry), reals)
         .prop_map(|(first, second, switches, quorum, health, sorry_server, real_servers)| {
@@ -196,6 +205,7 @@ pub(super) fn any_global() -> impl Strategy<Value = Global> {
     (dataplane, of(daemon), of(timeouts), of(0..=86_400_000u32), of(Just(false))).prop_map(
         |(dataplane, lvs_sync_daemon, lvs_timeouts, drain_timeout_ms, expire_nodest_conn)| Global {
             expire_nodest_conn,
+            raise_conntrack_max: drain_timeout_ms.map(|_| false),
             dataplane,
             lvs_sync_daemon,
             lvs_timeouts,

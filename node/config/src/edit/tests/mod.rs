@@ -3,6 +3,7 @@
 mod bad;
 mod good;
 mod listing;
+mod source_nat;
 mod tracking;
 
 use leasehold_model::Config;

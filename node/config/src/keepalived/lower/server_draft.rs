@@ -64,6 +64,7 @@ impl Lower<'_> {
             address: SocketAddr::new(sorry.value.0, sorry.value.1.unwrap_or(port)),
             lb_kind: draft.sorry_kind.as_ref().map(|kind| kind.value),
             inhibit: draft.sorry_inhibit.as_ref().is_some_and(|flag| flag.value),
+            is_director: false,
         });
         if draft.sorry.is_none() {
             let inhibit = draft.sorry_inhibit.as_ref().map(|flag| flag.at);

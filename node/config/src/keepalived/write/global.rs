@@ -37,8 +37,9 @@ impl Writer<'_> {
             lvs_timeouts,
             drain_timeout_ms,
             tickle,
-            // keepalived never sets this sysctl.
+            // keepalived never sets these sysctls.
             expire_nodest_conn: _,
+            raise_conntrack_max: _,
             // keepalived's addresses are permanent anyway.
             long_vip_lifetime: _,
         } = global;

@@ -53,7 +53,7 @@ impl Writer<'_> {
         let by_firewall = [
             ("extra_ports", !server.extra_ports.is_empty()),
             ("extra_protocols", !server.extra_protocols.is_empty()),
-            ("source_nat", server.source_nat),
+            ("source_nat", server.source_nat.is_on()),
         ];
         for (key, _) in by_firewall.into_iter().filter(|(_, is_set)| *is_set) {
             self.leave_out(key, NEEDS_FIREWALL_RULES);

@@ -222,7 +222,11 @@ fn reals(
     server.sorry_server = draw.some(|draw| {
         let lb_kind = draw.some(forward);
         let port = port_of(draw, lb_kind.unwrap_or(server.lb_kind));
-        SorryServer { address: SocketAddr::new(at(200), port), lb_kind, inhibit: draw.flag() }
+        SorryServer {
+            lb_kind,
+            inhibit: draw.flag(),
+            ..SorryServer::new(SocketAddr::new(at(200), port))
+        }
     });
 }
 

@@ -28,7 +28,7 @@ pub fn hints(before: &Config, after: &Config) -> Vec<String> {
         vips.map(|vip| (vip.address, Network::of(vip.address, vip.prefix))).collect();
     let bypassing = newly(before, after, |server| {
         let Service::Address(vip) = server.service else { return Vec::new() };
-        let network = if server.source_nat { None } else { networks.get(&vip.ip()) };
+        let network = if server.source_nat.is_on() { None } else { networks.get(&vip.ip()) };
         let is_neighbour =
             |real: &RealServer| network.is_some_and(|network| network.contains(real.address.ip()));
         nat_servers(server).filter(|real| !real.source_nat && is_neighbour(real)).collect()
@@ -36,7 +36,7 @@ pub fn hints(before: &Config, after: &Config) -> Vec<String> {
     let bypassing = bypassing.map(|(first, others)| {
         format!(
             "warning: {first}{others} is in the VIP's network, so with NAT its replies can bypass \
-             the holder, and clients hang; set source_nat=true on the virtual server"
+             the holder, and clients hang; set source_nat=vip on the virtual server"
         )
     });
     let hints = unchecked.into_iter().chain(slow_check_hint(before, after));
@@ -173,7 +173,7 @@ mod tests {
         let near = WEB.replace("10.0.0.9", "192.0.2.9");
         let with = |setting: &str| near.replace("lb_algo = \"rr\"", setting);
         let warns = |before: &str, after: &str| {
-            hints(&read(before), &read(after)).iter().any(|line| line.contains("source_nat=true"))
+            hints(&read(before), &read(after)).iter().any(|line| line.contains("source_nat=vip"))
         };
         assert!(warns(WEB, &near) && warns(&with("source_nat = true"), &near));
         assert!(!warns(WEB, &with("source_nat = true")) && !warns(WEB, &with("lb_kind = \"DR\"")));

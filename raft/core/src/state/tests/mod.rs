@@ -22,6 +22,7 @@ mod quorum;
 mod recover;
 mod revocations;
 mod shares;
+mod source_nat;
 mod timing;
 mod unconfirmed;
 mod zones;
