@@ -31,7 +31,7 @@ pub use error::DataplaneError;
 pub use host::watch::{Event, Watch};
 pub use kernel::{Kernel, Report, strip};
 pub use leasehold_dataplane_core::{
-    frame, handshakes, health as checker, plan, realserver as real, service,
+    capacity, frame, handshakes, health as checker, plan, realserver as real, service,
 };
 pub use leasehold_fence::{Capability, MissingCapabilities};
 pub use netlink::Handle;

@@ -119,6 +119,24 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is full, and the configuration cannot be changed."
 
+      - alert: LeaseholdConntrackFilling
+        expr: |
+          leasehold_conntrack_entries / (leasehold_conntrack_entries_limit > 0) >= 0.7
+          unless on (cluster) cluster:leasehold_alerts_silenced:max
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The conntrack table of {{ $labels.instance }} is {{ $value | humanizePercentage }} full: raise net.netfilter.nf_conntrack_max."
+
+      - alert: LeaseholdSourcePortsLow
+        expr: |
+          leasehold_real_server_source_ports_used / ignoring (real_server) group_left leasehold_source_ports_limit >= 0.7
+          unless on (cluster) cluster:leasehold_alerts_silenced:max
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its source ports for {{ $labels.real_server }}: add VIPs to `source_nat`, or real servers."
+
       - alert: LeaseholdCertificateExpiring
         expr: |
           leasehold_certificate_expiry_timestamp_seconds - time() < 90 * 86400

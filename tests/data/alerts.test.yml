@@ -21,6 +21,12 @@ tests:
       - { series: 'leasehold_lease_thread_lateness_seconds_bucket{instance="ds1",le="0.1"}', values: 0+400x10 4399+399x30 }
       - { series: 'leasehold_notify_failures_total{instance="ds1",way="mail"}', values: 0x15 1x25 }
       - { series: 'leasehold_disk_full{instance="ds1"}', values: 0x10 1x30 }
+      - { series: 'leasehold_conntrack_entries{instance="ds1"}', values: 690x10 750x30 }
+      - { series: 'leasehold_conntrack_entries_limit{instance="ds1"}', values: 1000x41 }
+      - { series: 'leasehold_conntrack_entries{instance="ds2"}', values: 5x41 }
+      - { series: 'leasehold_conntrack_entries_limit{instance="ds2"}', values: 0x41 }
+      - { series: 'leasehold_real_server_source_ports_used{instance="ds1",real_server="rs1"}', values: 45000x10 48384x30 }
+      - { series: 'leasehold_source_ports_limit{instance="ds1"}', values: 64512x41 }
       - { series: 'leasehold_certificate_expiry_timestamp_seconds{instance="ds1",certificate="ca"}', values: 7776900x41 }
       - { series: 'leasehold_condition{instance="ds1",code="balancing_failed"}', values: 0x10 2x30 }
       - { series: 'leasehold_condition{instance="ds1",code="path_down"}', values: 0x9 1x31 }
@@ -102,6 +108,20 @@ tests:
         exp_alerts:
           - exp_labels: { instance: ds1, way: mail, severity: warning }
             exp_annotations: { summary: "Notifications fail on ds1 (mail): see its log." }
+      - { alertname: LeaseholdConntrackFilling, eval_time: 9m }
+      - { alertname: LeaseholdConntrackFilling, eval_time: 23m }
+      - alertname: LeaseholdConntrackFilling
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: ds1, severity: warning }
+            exp_annotations: { summary: "The conntrack table of ds1 is 75% full: raise net.netfilter.nf_conntrack_max." }
+      - { alertname: LeaseholdSourcePortsLow, eval_time: 9m }
+      - { alertname: LeaseholdSourcePortsLow, eval_time: 23m }
+      - alertname: LeaseholdSourcePortsLow
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: { instance: ds1, real_server: rs1, severity: warning }
+            exp_annotations: { summary: "ds1 uses 75% of its source ports for rs1: add VIPs to `source_nat`, or real servers." }
       - { alertname: LeaseholdDiskFull, eval_time: 9m }
       - { alertname: LeaseholdDiskFull, eval_time: 23m }
       - alertname: LeaseholdDiskFull

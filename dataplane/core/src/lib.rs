@@ -2,6 +2,7 @@
 //!
 //! This crate opens no sockets, reads no clock, and does not implement leases.
 
+pub mod capacity;
 pub mod firewall;
 #[cfg(test)]
 mod fixture;

@@ -19,6 +19,11 @@ const FAMILY_NAME: u16 = 2;
 const NAME: &str = "IPVS";
 const MODULE: &str = "ip_vs";
 
+/// The size of the table of connections, which is fixed when the module is loaded. The kernel's 4,096
+/// buckets are too few for a few hundred connections a second; these take 2 MiB.
+const TABLE_BITS: &str = "conn_tab_bits=";
+const DEFAULT_TABLE_BITS: u8 = 18;
+
 /// How long loading the module may take.
 const LIMIT: Duration = Duration::from_secs(5);
 
@@ -29,36 +34,46 @@ pub(crate) fn resolve(channel: &mut Channel) -> Result<u16, Error> {
     }
     // The kernel autoloads a family's module by an alias, which `ip_vs` lacks. If `modprobe` or the
     // module is missing, the second lookup fails.
-    modprobe();
+    load();
     look_up(channel)?.ok_or(Error::NoIpvs)
 }
 
-/// Loads the module, with a timeout.
-fn modprobe() {
+/// Loads the module. Options on the command line would override those of the operator's files.
+fn load() {
+    let has_size = modprobe(&["--show-depends", MODULE]).contains(TABLE_BITS);
+    let size = format!("{TABLE_BITS}{DEFAULT_TABLE_BITS}");
+    modprobe(&[MODULE, &size][..if has_size { 1 } else { 2 }]);
+}
+
+/// Runs `modprobe` with a timeout, and returns its output.
+fn modprobe(arguments: &[&str]) -> String {
     let child = Command::new("modprobe")
-        .args(["--quiet", MODULE])
+        .arg("--quiet")
+        .args(arguments)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::null())
         .spawn();
-    let Ok(child) = child else { return };
-    end_within(child, LIMIT);
+    child.map(|child| end_within(child, LIMIT)).unwrap_or_default()
 }
 
-/// Waits for `child` to exit, and kills it after `limit`.
-fn end_within(mut child: Child, limit: Duration) {
+/// Waits for `child` to exit, and returns its output. Kills it after `limit`.
+fn end_within(mut child: Child, limit: Duration) -> String {
     let (sender, ended) = sync_channel(1);
     let stdout = child.stdout.take();
     thread::spawn(move || {
         // The pipe closes when the child exits.
-        let _ = stdout.map(|mut pipe| pipe.read_to_end(&mut Vec::new()));
-        let _ = sender.send(());
+        let mut output = String::new();
+        let _ = stdout.map(|mut pipe| pipe.read_to_string(&mut output));
+        let _ = sender.send(output);
     });
-    if ended.recv_timeout(limit).is_err() {
+    let output = ended.recv_timeout(limit);
+    if output.is_err() {
         let _ = child.kill();
     }
     // Reap in the background: the child may be stuck in an uninterruptible system call.
     thread::spawn(move || child.wait());
+    output.unwrap_or_default()
 }
 
 fn look_up(channel: &mut Channel) -> Result<Option<u16>, Error> {

@@ -25,6 +25,7 @@ use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use tokio::sync::{Notify, watch};
 
+use crate::host::sysctl::conntrack_usage;
 use crate::netlink::netfilter::request;
 
 const SEARCH_INTERVAL: Duration = Duration::from_secs(2);
@@ -158,8 +159,7 @@ fn search(
 pub(crate) fn delete_all(addresses: &BTreeSet<IpAddr>) -> io::Result<()> {
     use ConntrackAttribute::{CtaTupleOrig, CtaTupleReply};
     use IPTuple::{DestinationAddress, SourceAddress};
-    let count = std::fs::read_to_string("/proc/sys/net/netfilter/nf_conntrack_count");
-    if !count.is_ok_and(|count| count.trim() != "0") {
+    if conntrack_usage().is_none_or(|(entries, _)| entries == 0) {
         return Ok(());
     }
     let has_address = |attribute: &ConntrackAttribute| {

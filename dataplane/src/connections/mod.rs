@@ -7,6 +7,7 @@ pub mod tickle;
 mod local;
 pub(crate) mod swallowed_syns;
 pub mod tables;
+pub mod usage;
 
 pub(crate) mod conntrack;
 

@@ -8,6 +8,7 @@ pub use leasehold_dataplane_core::tickle::{ClientConnection, decode, encode};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::connections::local::Lookup;
+use crate::host::sysctl::conntrack_usage;
 
 /// Tickles those of one VIP's `connections` that this host does not have. `interface` has the VIP.
 ///
@@ -54,6 +55,5 @@ fn open(vip: SocketAddr, interface: &str) -> io::Result<Socket> {
 }
 
 fn tracks_connections() -> bool {
-    let count = std::fs::read_to_string("/proc/sys/net/netfilter/nf_conntrack_count");
-    count.is_ok_and(|count| count.trim() != "0")
+    conntrack_usage().is_some_and(|(entries, _)| entries > 0)
 }

@@ -8,11 +8,13 @@
 
 use std::net::SocketAddr;
 
+use leasehold_dataplane_core::health::wire::bare::Question;
 use leasehold_dataplane_core::health::wire::dns::{self, Code, Message, NameError};
 use leasehold_model::DnsCheck;
 use socket2::Type;
 
 use super::datagram::Datagrams;
+use super::shortage::{Doubt, reviewed};
 use super::{CheckError, Target};
 
 /// The buffer size: enough for a header and any question. The rest of a response is never read.
@@ -40,25 +42,38 @@ impl Lookup {
 
     pub(super) async fn probe(&self, target: &Target) -> Result<(), CheckError> {
         let question = self.bytes.as_ref().map_err(|error| DnsError::Name(error.clone()))?;
-        let failed = |error| target.failed(error);
-        let socket = Datagrams::open(target, Type::DGRAM, None)?;
-        let id = rand::random();
-        socket.send(&question.message(id)).map_err(failed)?;
-        let answer = async {
-            let mut message = [0; MESSAGE_MAX];
-            loop {
-                let length = socket.receive(&mut message).await.map_err(failed)?;
-                match question.classify(id, &message[..length]) {
-                    Message::Answer(code) => return Ok(code),
-                    Message::Unrelated => {}
-                }
-            }
-        };
-        let code = target.within(answer).await?;
+        let code =
+            reviewed(target, || ask(target, question), |doubt| review(doubt, question)).await?;
         if code.is_good() {
             return Ok(());
         }
         let record = format!("{:?}", self.check.record).to_uppercase();
         Err(DnsError::Code(target.address, code, record, self.check.name.clone()).into())
+    }
+}
+
+async fn ask(target: &Target, question: &dns::Query) -> Result<Code, CheckError> {
+    let failed = |error| target.failed(error);
+    let socket = Datagrams::open(target, Type::DGRAM, None)?;
+    let id = rand::random();
+    socket.send(&question.message(id)).map_err(failed)?;
+    let answer = async {
+        let mut message = [0; MESSAGE_MAX];
+        loop {
+            let length = socket.receive(&mut message).await.map_err(failed)?;
+            match question.classify(id, &message[..length]) {
+                Message::Answer(code) => return Ok(code),
+                Message::Unrelated => {}
+            }
+        }
+    };
+    target.within(answer).await
+}
+
+async fn review(doubt: Doubt<'_>, question: &dns::Query) -> Result<Code, CheckError> {
+    let id = rand::random();
+    match question.classify(id, &doubt.ask(Question::Datagram(question.message(id))).await?) {
+        Message::Answer(code) => Ok(code),
+        Message::Unrelated => Err(doubt.shortage()),
     }
 }

@@ -15,6 +15,10 @@ mod udp;
 mod datagram;
 mod tcp;
 
+mod shortage;
+
+mod second_opinion;
+
 mod awake;
 mod in_use;
 mod overlap;
@@ -26,14 +30,18 @@ use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use leasehold_dataplane_core::capacity::Lack;
 use leasehold_model::{Check, CheckKind, FileCheck, MiscCheck, Source};
 
+use crate::connections::usage::is_lack_of_descriptors;
 use crate::sockets::sources::Sources;
 use overlap::Overlap;
 
 pub use dns::DnsError;
 pub use http::{HttpError, HttpFault};
 pub use ping::ping_host;
+pub use second_opinion::give_second_opinions;
+pub use shortage::{excuse_program, lack_of_program};
 pub use smtp::SmtpError;
 pub use tls::{TlsFault, tls_connector};
 pub use udp::UdpError;
@@ -44,6 +52,9 @@ pub enum CheckError {
     /// The probe failed locally: no verdict about the real server.
     #[error("cannot check {0} because of a local error: {1}")]
     Unknown(SocketAddr, io::Error),
+    /// No verdict either: the server may well work.
+    #[error("cannot check {0} because {1}")]
+    Shortage(SocketAddr, Lack),
     #[error("cannot connect to {0}: {1}")]
     Connect(SocketAddr, io::Error),
     #[error("no response from {0} within {1:?}")]
@@ -64,7 +75,14 @@ impl CheckError {
     /// Whether the error is a verdict on the real server, not a local failure.
     #[must_use]
     pub fn is_verdict(&self) -> bool {
-        !matches!(self, Self::Unknown(..))
+        !matches!(self, Self::Unknown(..) | Self::Shortage(..))
+    }
+
+    /// Whether this host has lacked a conntrack entry, a source port or a descriptor for the probe.
+    #[must_use]
+    pub fn is_shortage(&self) -> bool {
+        matches!(self, Self::Shortage(..))
+            || matches!(self, Self::Unknown(_, error) if is_lack_of_descriptors(error))
     }
 
     /// Whether the server's program has answered, but with an error or a wrong page.
@@ -86,7 +104,7 @@ impl CheckError {
             Self::Udp(_) => true,
             // The handshake decides.
             Self::Tls(..) | Self::Http(_) | Self::Smtp(_) => false,
-            Self::Unknown(..) | Self::Timeout(..) => false,
+            Self::Unknown(..) | Self::Shortage(..) | Self::Timeout(..) => false,
         }
     }
 }
@@ -160,7 +178,8 @@ impl Prober {
     /// reply. A pause of this machine uses up at most an eighth of that timeout.
     ///
     /// # Errors
-    /// If the reply is wrong or late; [`CheckError::Unknown`] if the probe failed locally.
+    /// If the reply is wrong or late; an error that is no [verdict](CheckError::is_verdict) if the
+    /// probe failed locally.
     pub async fn probe(&self) -> Result<(), CheckError> {
         let target = &self.target;
         target.has_answered.store(false, Relaxed);
@@ -169,13 +188,9 @@ impl Prober {
             Protocol::Tcp => tcp::probe(target).await,
             Protocol::Http(http) => Box::pin(tcp::watched(target, http.probe(target))).await,
             Protocol::Smtp(hosts) => Box::pin(hosts.probe(target)).await,
-            Protocol::Dns(lookup) => {
-                Box::pin(overlap::first(target, || lookup.probe(target))).await
-            }
-            Protocol::Udp(exchange) => {
-                Box::pin(overlap::first(target, || exchange.probe(target))).await
-            }
-            Protocol::Ping => Box::pin(overlap::first(target, || ping::probe(target))).await,
+            Protocol::Dns(lookup) => Box::pin(lookup.probe(target)).await,
+            Protocol::Udp(exchange) => Box::pin(exchange.probe(target)).await,
+            Protocol::Ping => Box::pin(ping::probe(target)).await,
         };
         let is_answer = match &result {
             // A UDP check may pass without a reply.
@@ -206,6 +221,20 @@ struct Target {
 }
 
 impl Target {
+    /// A real server's host, for a probe that belongs to no check.
+    fn of_host(address: SocketAddr, sources: &Sources, limit: Duration) -> Self {
+        let (source, overlap, has_answered) = Default::default();
+        Self { address, source, sources: sources.clone(), limit, overlap, has_answered }
+    }
+
+    fn handshake_limit(&self) -> Duration {
+        self.overlap.map_or(self.limit, |overlap| overlap.handshake)
+    }
+
+    fn note_answer(&self) {
+        self.has_answered.store(true, Relaxed);
+    }
+
     /// Runs one step of the probe under the timeout.
     async fn within<T>(
         &self,

@@ -9,13 +9,14 @@ use std::io;
 use std::net::SocketAddr;
 use std::os::fd::AsRawFd;
 
+use leasehold_dataplane_core::health::wire::bare::Question;
 use leasehold_dataplane_core::health::wire::echo::{Echo, Family, NONCE, without_ip_header};
 use leasehold_dataplane_core::health::{PING_ROUND, Ping};
-use leasehold_model::Source;
 use nix::sys::socket::{MsgFlags, recvmsg};
 use socket2::{Protocol, SockFilter, Type};
 
 use super::datagram::Datagrams;
+use super::shortage::reviewed;
 use super::{CheckError, Target};
 use crate::sockets::socket_filter::{ACCEPT, DROP, unless};
 use crate::sockets::sources::Sources;
@@ -25,14 +26,7 @@ const PACKET_MAX: usize = 60 + 8 + NONCE + 1;
 
 /// Pings a real server's host once. `None` if this machine could not.
 pub async fn ping_host(address: SocketAddr, sources: &Sources) -> Option<Ping> {
-    let target = Target {
-        address,
-        source: Source::default(),
-        sources: sources.clone(),
-        limit: PING_ROUND,
-        overlap: None,
-        has_answered: Default::default(),
-    };
+    let target = Target::of_host(address, sources, PING_ROUND);
     let link = sources.towards(address);
     match probe(&target).await {
         Err(error) if !error.is_verdict() => None,
@@ -40,9 +34,18 @@ pub async fn ping_host(address: SocketAddr, sources: &Sources) -> Option<Ping> {
     }
 }
 
+pub(super) async fn probe(target: &Target) -> Result<(), CheckError> {
+    reviewed(
+        target,
+        || attempt(target),
+        |doubt| async move { doubt.ask(Question::Echo).await.map(drop) },
+    )
+    .await
+}
+
 /// Sends an echo request and waits for the reply. Replies to other requests are ignored, because
 /// they could make a real server that does not respond look healthy.
-pub(super) async fn probe(target: &Target) -> Result<(), CheckError> {
+async fn attempt(target: &Target) -> Result<(), CheckError> {
     let failed = |error| target.failed(error);
     let (socket, echo) = open(target)?;
     socket.send(&echo.request()).map_err(failed)?;

@@ -1,13 +1,14 @@
 //! `TCP_CHECK`, and the connections of the other checks.
 
 use std::io;
-use std::sync::atomic::Ordering::Relaxed;
 
+use leasehold_dataplane_core::health::wire::bare::Question;
 use socket2::{Socket, Type};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::sleep;
 
-use super::overlap::{self, Overlap};
+use super::overlap::Overlap;
+use super::shortage::reviewed;
 use super::{CheckError, Target, awake};
 
 /// Passes if the server answers a SYN, and then resets in place of the handshake's last ACK.
@@ -16,7 +17,10 @@ use super::{CheckError, Target, awake};
 /// and MariaDB blocks its address.
 pub(super) async fn probe(target: &Target) -> Result<(), CheckError> {
     // The kernel holds the ACK back for 200 ms, in the hope of data to send it with.
-    connect_with(target, |socket| socket.set_tcp_quickack(false)).await.map(drop)
+    let attempt =
+        || async { attempt(target, |socket| socket.set_tcp_quickack(false)).await.map(drop) };
+    reviewed(target, attempt, |doubt| async move { doubt.ask(Question::Handshake).await.map(drop) })
+        .await
 }
 
 /// Waits for a `probe` whose reply may take seconds, and meanwhile makes a handshake at each interval.
@@ -44,26 +48,30 @@ pub(super) async fn watched(
 /// Dropping the stream sends RST, so no state lingers here (`TIME_WAIT`) or on the server
 /// (`FIN_WAIT2`), however many checks there are.
 pub(super) async fn connect(target: &Target) -> Result<TcpStream, CheckError> {
-    connect_with(target, |_| Ok(())).await
+    // An open port does not show that the server's program works.
+    reviewed(
+        target,
+        || attempt(target, |_| Ok(())),
+        |doubt| async move {
+            doubt.ask(Question::Handshake).await?;
+            Err(doubt.shortage())
+        },
+    )
+    .await
 }
 
-async fn connect_with(
+async fn attempt(
     target: &Target,
     prepare: fn(&Socket) -> io::Result<()>,
 ) -> Result<TcpStream, CheckError> {
-    let limit = target.overlap.map_or(target.limit, |overlap| overlap.handshake);
-    let attempt = || async {
-        let unknown = |error| target.unknown(error);
-        let socket = target.sources.open(&target.source, target.address, Type::STREAM, None);
-        let socket = socket.map_err(unknown)?;
-        prepare(&socket).map_err(unknown)?;
-        let socket = TcpSocket::from_std_stream(socket.into());
-        socket.set_zero_linger().map_err(unknown)?;
-        let connected = awake::within(limit, socket.connect(target.address)).await;
-        let connected = connected.ok_or(CheckError::Timeout(target.address, limit))?;
-        connected.map_err(|error| target.failed(error))
-    };
-    let stream = overlap::first(target, attempt).await?;
-    target.has_answered.store(true, Relaxed);
-    Ok(stream)
+    let limit = target.handshake_limit();
+    let unknown = |error| target.unknown(error);
+    let socket = target.sources.open(&target.source, target.address, Type::STREAM, None);
+    let socket = socket.map_err(unknown)?;
+    prepare(&socket).map_err(unknown)?;
+    let socket = TcpSocket::from_std_stream(socket.into());
+    socket.set_zero_linger().map_err(unknown)?;
+    let connected = awake::within(limit, socket.connect(target.address)).await;
+    let connected = connected.ok_or(CheckError::Timeout(target.address, limit))?;
+    connected.map_err(|error| target.failed(error)).inspect(|_| target.note_answer())
 }

@@ -8,10 +8,12 @@
 
 use std::net::SocketAddr;
 
+use leasehold_dataplane_core::health::wire::bare::Question;
 use leasehold_model::{UdpCheck, UdpReply};
 use socket2::Type;
 
 use super::datagram::Datagrams;
+use super::shortage::{Doubt, reviewed};
 use super::{CheckError, Target, awake};
 
 /// The maximum length of a UDP datagram.
@@ -45,6 +47,18 @@ impl Exchange {
     }
 
     pub(super) async fn probe(&self, target: &Target) -> Result<(), CheckError> {
+        reviewed(target, || self.attempt(target), |doubt| self.review(target, doubt)).await
+    }
+
+    async fn review(&self, target: &Target, doubt: Doubt<'_>) -> Result<(), CheckError> {
+        match (doubt.ask(Question::Datagram(self.payload.clone())).await, &self.reply) {
+            (Ok(bytes), Some(reply)) => Ok(check_reply(target.address, reply, &bytes)?),
+            (Ok(_) | Err(CheckError::Timeout(..)), None) => Ok(()),
+            (Err(error), _) => Err(error),
+        }
+    }
+
+    async fn attempt(&self, target: &Target) -> Result<(), CheckError> {
         let failed = |error| target.failed(error);
         let socket = Datagrams::open(target, Type::DGRAM, None)?;
         socket.send(&self.payload).map_err(failed)?;

@@ -2,6 +2,7 @@
 //! The modules are listed by rank, as explained in `lib.rs`.
 
 pub mod host_routing;
+pub(crate) mod next_hop;
 pub mod route_lookup;
 pub(crate) mod watch;
 

@@ -324,7 +324,7 @@ pub(crate) fn gateway(attributes: &[RouteAttribute]) -> Option<IpAddr> {
     })
 }
 
-fn address(attribute: &RouteAddress) -> Option<IpAddr> {
+pub(crate) fn address(attribute: &RouteAddress) -> Option<IpAddr> {
     if let RouteAddress::Inet(v4) = attribute {
         Some((*v4).into())
     } else if let RouteAddress::Inet6(v6) = attribute {

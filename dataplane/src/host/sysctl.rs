@@ -1,10 +1,11 @@
 //! Reads and checks the sysctls that VIPs and real servers depend on. This module also sets two
 //! sysctls that keep a VIP from doing harm: `promote_secondaries`, and for shared VIPs
-//! `arp_ignore`.
+//! `arp_ignore`. And it raises the limits of conntrack.
 
 use std::path::PathBuf;
 use std::{fmt, fs, io};
 
+use leasehold_dataplane_core::capacity::Limits;
 use leasehold_model::Family;
 
 /// A sysctl that does not have its recommended value.
@@ -112,11 +113,41 @@ pub fn no_forwarding(family: Family) -> Option<&'static str> {
 /// The number of entries in the conntrack table, and their limit. `None` without conntrack.
 #[must_use]
 pub fn conntrack_usage() -> Option<(u64, u64)> {
-    let read = |name| {
-        let path = format!("/proc/sys/net/netfilter/nf_conntrack_{name}");
-        fs::read_to_string(path).ok()?.trim().parse().ok()
+    Some((read_conntrack("count").ok()?, read_conntrack("max").ok()?))
+}
+
+/// Raises the conntrack table's limits to what this host's memory allows. Returns the former and the
+/// new limits, if they differ. This may block for a second.
+///
+/// # Errors
+/// Without conntrack, and outside the host's first network namespace.
+pub fn raise_conntrack_limits() -> io::Result<Option<(Limits, Limits)>> {
+    let limits = || {
+        io::Result::Ok(Limits {
+            entries: read_conntrack("max")?,
+            buckets: read_conntrack("buckets")?,
+        })
     };
-    Some((read("count")?, read("max")?))
+    let before = limits()?;
+    let wanted = before.raised_for(nix::sys::sysinfo::sysinfo()?.ram_total());
+    // The buckets come first: the kernel drops new flows if a bucket has too many.
+    for (name, is, wanted) in
+        [("buckets", before.buckets, wanted.buckets), ("max", before.entries, wanted.entries)]
+    {
+        if wanted > is {
+            fs::write(conntrack_path(name), wanted.to_string())?;
+        }
+    }
+    let after = limits()?;
+    Ok((after != before).then_some((before, after)))
+}
+
+fn read_conntrack(name: &str) -> io::Result<u64> {
+    fs::read_to_string(conntrack_path(name))?.trim().parse().map_err(io::Error::other)
+}
+
+pub(crate) fn conntrack_path(name: &str) -> String {
+    format!("/proc/sys/net/netfilter/nf_conntrack_{name}")
 }
 
 /// Whether `interface` has strict reverse-path filtering, which drops asymmetric traffic.

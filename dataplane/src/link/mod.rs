@@ -1,5 +1,5 @@
 //! What a member sends to its neighbours on a link, and hears from them: ARP, neighbour discovery,
-//! hellos and VRRP. The modules are listed by rank, as explained in `lib.rs`.
+//! hellos, VRRP and bare probes. The modules are listed by rank, as explained in `lib.rs`.
 
 pub mod probe;
 
@@ -7,6 +7,9 @@ pub mod hello;
 
 pub mod announce;
 
+pub mod vrrp;
+
+pub(crate) mod bare_socket;
+
 pub mod link_socket;
 pub mod pace;
-pub mod vrrp;

@@ -80,9 +80,14 @@ impl Sources {
     /// The source address of a check of `to`. `None` without a route, and if `to` is this machine.
     pub(crate) fn towards(&self, to: SocketAddr) -> Option<IpAddr> {
         let picked = self.picked(&Source::default(), to).filter(|picked| *picked != to.ip())?;
-        match self.table.borrow().choose(picked, to.ip()) {
-            SourceChoice::Own(own) => Some(own),
-            SourceChoice::Kernel | SourceChoice::OnlyVip { .. } => Some(picked),
+        Some(self.in_place_of(picked, to.ip()))
+    }
+
+    /// The source address of a check of `to`, for which the kernel has `picked` one.
+    pub(crate) fn in_place_of(&self, picked: IpAddr, to: IpAddr) -> IpAddr {
+        match self.table.borrow().choose(picked, to) {
+            SourceChoice::Own(own) => own,
+            SourceChoice::Kernel | SourceChoice::OnlyVip { .. } => picked,
         }
     }
 

@@ -17,4 +17,5 @@ mod overrides;
 mod realserver;
 mod returning_director;
 mod server_notifications;
+mod shortage;
 mod without_vip;

@@ -1,4 +1,4 @@
-//! Frames that the data plane sends and reads: Ethernet, ARP, neighbour discovery.
+//! Frames that the data plane sends and reads: Ethernet, ARP, neighbour discovery, IP.
 //!
 //! Decoding is strict, but reports no errors: a malformed frame, or a frame of another kind, yields
 //! `None`.
@@ -7,6 +7,7 @@ mod arp;
 mod ethernet;
 mod hello;
 mod infiniband;
+mod ip;
 mod nd;
 #[cfg(test)]
 mod tests;
@@ -15,6 +16,7 @@ pub use arp::{Arp, ArpOperation};
 pub use ethernet::{Ethernet, Mac, Tag};
 pub use hello::{Hello, MARK, MARK_AT, mark_of};
 pub use infiniband::Infiniband;
+pub use ip::Ip;
 pub use nd::{Advertisement, Nd, Solicitation};
 
 use std::net::IpAddr;

@@ -4,6 +4,7 @@ use std::io::{self, IoSlice};
 use std::net::{IpAddr, SocketAddrV4, SocketAddrV6};
 use std::os::fd::AsRawFd;
 
+use leasehold_dataplane_core::frame::Ip;
 use leasehold_dataplane_core::vrrp::{Advert, Envelope, PROTOCOL, TTL, encode};
 use nix::errno::Errno;
 use nix::sys::socket::{ControlMessage, MsgFlags, SockaddrIn, SockaddrIn6, sendmsg};
@@ -11,6 +12,8 @@ use rustix::net::netdevice::name_to_index;
 use socket2::{Domain, Protocol, SockFilter, Socket, Type};
 
 use super::VrrpError;
+use crate::host::sysctl::conntrack_usage;
+use crate::link::bare_socket::BareSocket;
 use crate::sockets::control_traffic::prioritise;
 
 /// Options for sending an instance's adverts.
@@ -38,6 +41,8 @@ pub struct Transmitter {
     v4: Socket,
     /// `None` if the kernel has no IPv6.
     v6: Option<Socket>,
+    /// Opened when conntrack first refuses an advert.
+    bare: Option<BareSocket>,
     id: u16,
     /// The sockets' current multicast loopback setting.
     loop_back: bool,
@@ -55,7 +60,7 @@ impl Transmitter {
             Err(error) if error.raw_os_error() == Some(libc::EAFNOSUPPORT) => None,
             Err(source) => return Err(VrrpError::Socket { family: "IPv6", source }),
         };
-        Ok(Self { v4, v6, id: 0, loop_back: false })
+        Ok(Self { v4, v6, bare: None, id: 0, loop_back: false })
     }
 
     /// Sends one advert on `interface` to each address in `to`: a multicast group or unicast peers.
@@ -82,12 +87,33 @@ impl Transmitter {
             let envelope = Envelope { source, destination, ttl, id: self.id, checksum_as_v2 };
             let bytes = encode(advert, &envelope)?;
             let sent = self.send_packet(index, &envelope, &bytes);
+            let sent = sent.or_else(|error| self.send_bare(index, &envelope, &bytes, error));
             if let (Err(source), true) = (sent, outcome.is_ok()) {
                 let interface = interface.to_owned();
                 outcome = Err(VrrpError::Send { interface, destination, source });
             }
         }
         outcome
+    }
+
+    /// Sends a multicast advert past conntrack, if a full table explains the `error`. Adverts get no
+    /// replies, so their entry is among the first that the kernel evicts.
+    fn send_bare(
+        &mut self,
+        index: u32,
+        &Envelope { source, destination, ttl, .. }: &Envelope,
+        bytes: &[u8],
+        error: io::Error,
+    ) -> io::Result<()> {
+        let is_full = || conntrack_usage().is_some_and(|(count, max)| count * 100 > max * 99);
+        let is_shortage = error.raw_os_error() == Some(libc::EPERM) && is_full();
+        let mac = Ip::group_mac(destination).filter(|_| is_shortage).ok_or(error)?;
+        let socket = self.bare.take().map_or_else(BareSocket::open, Ok)?;
+        let packet = match source {
+            IpAddr::V4(_) => bytes,
+            IpAddr::V6(_) => &Ip { source, destination, protocol: PROTOCOL }.packet(ttl, bytes),
+        };
+        self.bare.insert(socket).send(index, mac, destination, packet)
     }
 
     /// Switches multicast loopback to this machine's sockets on or off.

@@ -2,7 +2,8 @@
 //!
 //! A failure counts if every member that tries the VIP reports it for the current lease. A single
 //! member may itself be at fault, so the failure is *confirmed* only by a second member, by a cause
-//! that the holder sees, or by a ping that gets through where the check does not.
+//! that the holder sees, or by a ping that gets through where the check does not. A failure of a
+//! holder that is short of entries or ports moves nothing, since the load would follow the VIP.
 
 use std::net::IpAddr;
 
@@ -20,7 +21,7 @@ use super::{Director, Lag, PlacementSlot, cloud, networks};
 pub(crate) struct AgreedFailure<'a> {
     pub(crate) instance: &'a str,
     pub(crate) condition: Condition,
-    /// It is a confirmed failure of the client check.
+    /// It is a confirmed failure of the client check, and no shortage explains it.
     may_move: bool,
 }
 
@@ -139,12 +140,13 @@ impl<'a, 'b> Clients<'a, 'b> {
             .slot
             .client_record
             .is_some_and(|record| record.last_passed != Some(holder) && !record.failed.is_empty());
+        let shortage = exhaustion(self.holder);
         let is_confirmed = members.iter().any(|member| member.role == Role::Director)
-            && (has_turn
-                || members.len() > 1
-                || first.is_reachable
-                || full_conntrack(self.holder).is_some());
+            && (has_turn || members.len() > 1 || first.is_reachable || shortage.is_some());
         let remark = match is_confirmed {
+            true if shortage.is_some() => {
+                ". The load would follow, so the instance stays".to_owned()
+            }
             true => why_it_stays(self.slot).unwrap_or_default(),
             false => ". No other member confirms that, so the instance stays".to_owned(),
         };
@@ -158,9 +160,11 @@ impl<'a, 'b> Clients<'a, 'b> {
             port.unwrap_or_default()
         );
         let severity = if is_confirmed { Severity::Down } else { Severity::Warning };
-        let condition =
-            self.with_cause(Condition::new(Code::ClientCheckFailed, why).with_severity(severity));
-        Some(AgreedFailure { instance, condition, may_move: is_confirmed })
+        let condition = with_cause(
+            Condition::new(Code::ClientCheckFailed, why).with_severity(severity),
+            shortage,
+        );
+        Some(AgreedFailure { instance, condition, may_move: is_confirmed && shortage.is_none() })
     }
 
     fn failed_pings(
@@ -179,28 +183,27 @@ impl<'a, 'b> Clients<'a, 'b> {
         let (members, has_answered): (Vec<_>, Vec<_>) = unanswered.collect::<Option<_>>()?;
         has_answered.contains(&true).then(|| {
             let why = format!("{vip} has stopped answering pings from {}", names(&members));
-            let condition = self.with_cause(Condition::new(Code::PingUnanswered, why));
+            let cause = exhaustion(self.holder).filter(|cause| cause.code == Code::ConntrackFull);
+            let condition = with_cause(Condition::new(Code::PingUnanswered, why), cause);
             AgreedFailure { instance, condition, may_move: false }
         })
     }
+}
 
-    /// Adds the cause, if the holder sees it.
-    fn with_cause(&self, found: Condition) -> Condition {
-        let Some(cause) = full_conntrack(self.holder) else { return found };
-        let why = format!("{}, and {}", cause.reason, found.reason);
-        Condition::new(found.code, why)
-            .with_remedy(cause.code.remedy())
-            .with_severity(Severity::Down)
-    }
+/// Adds the cause, if the holder sees it.
+fn with_cause(found: Condition, cause: Option<&Condition>) -> Condition {
+    let Some(cause) = cause else { return found };
+    let why = format!("{}, and {}", cause.reason, found.reason);
+    Condition::new(found.code, why).with_remedy(cause.code.remedy()).with_severity(Severity::Down)
 }
 
 /// Whether nothing says that clients would fail on `rival` too.
 pub(super) fn may_help(rival: &Director<'_>, rank: &Rank) -> bool {
-    full_conntrack(rival).is_none() && rank.health < Health::Impaired && !rank.lacks_real_servers
+    exhaustion(rival).is_none() && rank.health < Health::Impaired && !rank.lacks_real_servers
 }
 
-fn full_conntrack<'a>(member: &Director<'a>) -> Option<&'a Condition> {
-    member.report?.conditions.find(None, Code::ConntrackFull)
+fn exhaustion<'a>(member: &Director<'a>) -> Option<&'a Condition> {
+    member.report?.conditions.exhaustion()
 }
 
 fn names(members: &[&Director<'_>]) -> String {

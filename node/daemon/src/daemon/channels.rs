@@ -24,6 +24,7 @@ use crate::director::notify::Tallies;
 use crate::director::services::Loads;
 use crate::director::tracking::{Numbers, TrackedResults};
 use crate::director::vrrp::VrrpView;
+use crate::member::capacity::Figures;
 use crate::member::datagrams::LinkPaths;
 use crate::support::on_demand::OnDemand;
 
@@ -63,6 +64,8 @@ pub(super) struct Channels {
     pub(super) reasons: Latest<Reasons>,
     /// services → status: the kernel's services and their counters.
     pub(super) loads: Latest<Loads>,
+    /// capacity → metrics: the use of conntrack and of source ports.
+    pub(super) figures: Latest<Figures>,
     /// vrrp → status: counters of adverts.
     pub(super) vrrp: Latest<VrrpView>,
     /// lease → status: how late the lease thread wakes.

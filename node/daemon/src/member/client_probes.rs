@@ -1,4 +1,4 @@
-//! Tries the other members' VIPs as a client would, and watches this machine's conntrack table.
+//! Tries the other members' VIPs as a client would.
 //!
 //! Probes use ordinary sockets and a new flow each, so they meet what a client's packets meet.
 
@@ -12,7 +12,6 @@ use leasehold_dataplane::Sources;
 use leasehold_dataplane::health::Prober;
 use leasehold_dataplane::host::address::Addresses;
 use leasehold_dataplane::host::route_lookup::{Exit, exit_to};
-use leasehold_dataplane::host::sysctl;
 use leasehold_dataplane::link::pace::Pace;
 use leasehold_model::{
     CLIENT_TIMEOUT_MS, Check, CheckKind, ClientFailure, ClientView, Config, NodeId,
@@ -57,7 +56,7 @@ pub(crate) async fn run(Inputs { node, timing, state, liveness, sources, pace, r
     let mut running = FuturesUnordered::new();
     let mut rounds = interval(CLIENT_ROUND);
     rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    for round in 0_u64.. {
+    loop {
         loop {
             tokio::select! {
                 Some((probe, outcome)) = running.next() => probes.handle_outcome(&probe, outcome),
@@ -75,16 +74,6 @@ pub(crate) async fn run(Inputs { node, timing, state, liveness, sources, pace, r
             });
         }
         publish(probes.view(), &report);
-        if round.is_multiple_of(2) {
-            report_conntrack(&report);
-        }
-    }
-}
-
-fn report_conntrack(report: &ReportSender) {
-    let (count, max) = sysctl::conntrack_usage().unwrap_or_default();
-    if report.send(Fact::Conntrack { count, max }) {
-        tracing::warn!("the conntrack table now has {count} of at most {max} entries");
     }
 }
 

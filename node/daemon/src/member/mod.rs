@@ -1,8 +1,9 @@
 //! The tasks of every member, director or witness: they maintain its address,
-//! certificate and disk reserve, record its events, and try the VIPs.
+//! certificate and disk reserve, record its events, watch its capacity, and try the VIPs.
 
 pub(crate) mod address;
 pub mod arbiter;
+pub(crate) mod capacity;
 pub(crate) mod certificate;
 pub(crate) mod client_probes;
 pub(crate) mod clones;

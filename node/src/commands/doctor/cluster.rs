@@ -3,6 +3,7 @@
 use leasehold_model::Code;
 use leasehold_node_core::observability::cluster_health::{HealthVerdict, ListedCondition};
 use leasehold_node_core::observability::status::Status;
+use leasehold_raft::identity::Settings;
 
 use super::{Finding, Verdict};
 
@@ -14,6 +15,17 @@ pub(super) fn examine(status: &Status) -> Vec<Finding> {
     std::iter::once(headline).chain(health.conditions.iter().map(finding)).collect()
 }
 
+/// The condition by which this member is short of conntrack entries or source ports.
+pub(super) fn own_shortage<'a>(
+    settings: &Settings,
+    status: &'a Status,
+) -> Option<&'a ListedCondition> {
+    status.health.as_ref()?.conditions.iter().find(|condition| {
+        [Code::ConntrackFull, Code::SourcePortsLow].contains(&condition.code)
+            && condition.members.contains(&settings.name)
+    })
+}
+
 fn finding(condition: &ListedCondition) -> Finding {
     let checks = [
         (Code::OtherCluster, "vips", Verdict::Failure),
@@ -21,6 +33,8 @@ fn finding(condition: &ListedCondition) -> Finding {
         (Code::NotReached, "daemon", Verdict::Failure),
         (Code::Removed, "daemon", Verdict::Failure),
         (Code::ClientNetwork, "clients", Verdict::Warning),
+        (Code::ConntrackFull, "capacity", Verdict::Warning),
+        (Code::SourcePortsLow, "capacity", Verdict::Warning),
         (Code::PathDown, "paths", Verdict::Warning),
     ];
     let known = checks.into_iter().find(|(code, ..)| *code == condition.code);

@@ -16,6 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::Finding;
+use super::cluster::own_shortage;
 
 /// The probe's timeout. A machine at the same site answers much sooner.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,7 +32,8 @@ pub(super) async fn examine(settings: &Settings, config: &Config, status: &Statu
     found.extend(firewalld(config, holds_nat(settings, config, status)));
     let held = held(settings, status);
     let here = pairs(config).into_iter().filter(|(vip, _)| held.contains(vip));
-    found.extend(probe_return_paths(here.take(MAX_PROBES).collect()).await);
+    let paths = probe_return_paths(here.take(MAX_PROBES).collect()).await;
+    found.extend(paths.into_iter().map(|finding| finding.in_doubt(own_shortage(settings, status))));
     found
 }
 

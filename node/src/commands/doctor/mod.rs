@@ -23,9 +23,10 @@ use std::time::SystemTime;
 use leasehold_daemon::director::processes_named;
 use leasehold_daemon::support::paths::pin_dir;
 use leasehold_dataplane::connections::tables::ipvs_occupancy;
-use leasehold_model::{Config, Instance, Role};
+use leasehold_model::{Code, Config, Instance, Role};
 use leasehold_node_config::document;
 use leasehold_node_core::changes::timing_measurement::TimingMeasurement;
+use leasehold_node_core::observability::cluster_health::ListedCondition;
 use leasehold_node_core::observability::status::Status;
 use leasehold_raft::identity::{Error, Identity, Settings};
 use serde::Serialize;
@@ -67,6 +68,13 @@ impl Finding {
 
     fn failure(check: &'static str, finding: impl Into<String>) -> Self {
         Self::new(Verdict::Failure, check, finding)
+    }
+
+    /// For the result of a connection, which this host's own `shortage` may have made fail.
+    fn in_doubt(self, shortage: Option<&ListedCondition>) -> Self {
+        let Some(shortage) = shortage.filter(|_| self.verdict != Verdict::Ok) else { return self };
+        let why = &shortage.reason;
+        Self::warning(self.check, format!("can't be tested from this host, since {why}"))
     }
 
     fn add_to(&self, sheet: &mut Sheet) {
@@ -128,7 +136,10 @@ pub(crate) async fn examine(
     found.extend(cluster::examine(&report.status));
     let idle_weights = document::idle_weights(&Config::default(), &config);
     found.extend(idle_weights.into_iter().map(|why| Finding::warning("tracking", why)));
-    found.extend(neighbours::probe_peers(settings, identity, Some(&report.status)).await);
+    let shortage = cluster::own_shortage(settings, &report.status);
+    let shortage = shortage.filter(|found| found.code == Code::ConntrackFull);
+    let peers = neighbours::probe_peers(settings, identity, Some(&report.status)).await;
+    found.extend(peers.into_iter().map(|finding| finding.in_doubt(shortage)));
     found.extend(paths::examine(&report.status));
     found.extend(report.survey.as_ref().and_then(|survey| timing::examine(survey, settings)));
     if settings.role == Role::Witness {

@@ -269,6 +269,10 @@ codes! {
 }
 
 impl Code {
+    /// The codes of what a host lacks for new connections.
+    pub const SHORTAGES: [Self; 3] =
+        [Self::ConntrackFull, Self::SourcePortsLow, Self::DescriptorsLow];
+
     /// The codes by which tracking makes a director ineligible. An instance has at most one.
     pub const TRACKING_FAULTS: [Self; 5] = [
         Self::TrackingFault,

@@ -12,6 +12,9 @@ use crate::Revision;
 pub use code::{Code, Tag};
 pub use problem::Problem;
 
+/// The subject of [`Condition::as_forewarning`].
+const FOREWARNING: &str = "forewarning";
+
 /// How much a condition matters, from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -139,6 +142,19 @@ impl Condition {
         Self { subject: subject.into(), ..self }
     }
 
+    /// Marks a shortage that has dropped no connection yet.
+    #[must_use]
+    pub fn as_forewarning(self) -> Self {
+        self.about(FOREWARNING)
+    }
+
+    /// Whether the member drops new connections, for lack of conntrack entries or source ports.
+    #[must_use]
+    pub fn is_exhaustion(&self) -> bool {
+        [Code::ConntrackFull, Code::SourcePortsLow].contains(&self.code)
+            && self.subject != FOREWARNING
+    }
+
     /// The condition of an instance whose bind probe, or check for other clusters, is pending.
     #[must_use]
     pub fn bind_untested() -> Self {
@@ -221,6 +237,12 @@ impl Conditions {
     #[must_use]
     pub fn fork(&self) -> Option<&Condition> {
         self.find(None, Code::ForkLost).or_else(|| self.find(None, Code::Fork))
+    }
+
+    /// The shortage for which the member drops new connections.
+    #[must_use]
+    pub fn exhaustion(&self) -> Option<&Condition> {
+        self.of_member.iter().find(|condition| condition.is_exhaustion())
     }
 
     /// The condition in this scope that has the code and subject of `other`.

@@ -112,11 +112,8 @@ pub enum Fact {
     /// For each instance with `cloud`.
     Attachments(BTreeMap<String, (AttachmentStatus, Option<Condition>)>),
     HolderProbeDown(Option<String>),
-    /// The entries of the conntrack table, and their limit.
-    Conntrack {
-        count: u64,
-        max: u64,
-    },
+    /// The conditions with the codes of [`Code::SHORTAGES`].
+    Shortages(Vec<Condition>),
     OtherClusters(Option<OtherClusters>),
     ForeignRouters(BTreeMap<String, ForeignRouter>),
     /// Machines outside the cluster answer for VIPs of these instances.
@@ -170,6 +167,7 @@ pub struct ReportWriter {
     reported_late: BTreeMap<String, BootNanos>,
     service_failures: Reasons,
     barred: BarredInstances,
+    unanswered: BTreeMap<String, Problem>,
     arbiter_calls: Option<Condition>,
     arbiter_test: Option<Condition>,
 }
@@ -206,7 +204,7 @@ impl ReportWriter {
             }
             Fact::BarredFallback(barred) => self.handle_barred_fallback(barred),
             Fact::RefusedRoutes(reasons) => self.replace_each(Code::RouteRefused, &reasons),
-            Fact::UnansweredServices(all) => self.replace_each(Code::NatUnanswered, &all),
+            Fact::UnansweredServices(all) => self.handle_unanswered(all),
             Fact::ServersWithoutVip(all) => self.replace_each(Code::RealServerLacksVip, &all),
             Fact::UnreachableFromVip(all) => self.replace_each(Code::VipCannotReachServer, &all),
             Fact::Hooks(failures) => self.replace_each(Code::HookFailed, &failures),
@@ -226,7 +224,7 @@ impl ReportWriter {
             Fact::ClientView(view) => set(&mut report.client_view, view),
             Fact::Attachments(all) => self.handle_attachments(&all),
             Fact::HolderProbeDown(why) => self.replace_of_member(Code::HolderProbeDown, why),
-            Fact::Conntrack { count, max } => self.handle_conntrack(count, max),
+            Fact::Shortages(all) => self.handle_shortages(all),
             Fact::OtherClusters(others) => self.handle_other_clusters(others),
             Fact::ForeignRouters(routers) => set(&mut report.foreigners, routers),
             Fact::AddressConflicts(reasons) => self.replace_each(Code::AddressConflict, &reasons),
@@ -308,13 +306,19 @@ impl ReportWriter {
         ))
     }
 
-    /// The condition ends at a lower level than it begins, so that it does not come and go.
-    fn handle_conntrack(&mut self, count: u64, max: u64) -> Update {
-        let is_known = self.report.conditions.find(None, Code::ConntrackFull).is_some();
-        let is_full = max > 0 && count * 100 >= max * if is_known { 80 } else { 90 };
-        let why =
-            is_full.then(|| format!("its conntrack table of {max} entries is full or nearly full"));
-        self.replace_of_member(Code::ConntrackFull, why)
+    fn handle_shortages(&mut self, all: Vec<Condition>) -> Update {
+        self.replace(&Code::SHORTAGES, all.into_iter().map(|found| (None, found)))
+            .max(self.handle_unanswered(self.unanswered.clone()))
+    }
+
+    /// A holder that drops new connections explains their silence itself, so the real servers' gateway
+    /// is not blamed.
+    fn handle_unanswered(&mut self, mut all: BTreeMap<String, Problem>) -> Update {
+        self.unanswered.clone_from(&all);
+        if self.report.conditions.exhaustion().is_some() {
+            all.clear();
+        }
+        self.replace_each(Code::NatUnanswered, &all)
     }
 
     fn handle_late(&mut self, mut instances: BTreeSet<String>, now: BootNanos) -> Update {

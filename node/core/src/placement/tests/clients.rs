@@ -49,6 +49,21 @@ fn a_check_moves_the_group_if_all_members_see_it_fail_under_this_lease() {
 }
 
 #[test]
+fn a_holder_that_drops_connections_keeps_the_group_but_a_forewarning_excuses_nothing() {
+    for code in [Code::ConntrackFull, Code::SourcePortsLow] {
+        let mut world = serving();
+        fails(&mut world, 2, true);
+        fails(&mut world, 3, true);
+        let shortage = Condition::new(code, "it has none left");
+        world.report(1).conditions.insert(None, shortage.clone().as_forewarning());
+        assert_eq!(world.decisions(), handover(2, Cause::ClientCheckFailed));
+        world.report(1).conditions.insert(None, shortage);
+        assert_stays(&mut world, Down);
+        assert!(health(&mut world).conditions[0].line().ends_with(code.remedy()));
+    }
+}
+
+#[test]
 fn a_member_that_gets_no_log_does_not_keep_the_group_on_a_failing_holder() {
     let mut world = serving();
     fails(&mut world, 2, true);

@@ -285,7 +285,7 @@ impl Reported {
                     .insert(Some(name), Condition::script_cannot_start("chk", "is missing"));
             }
             Self::Condition(code) => {
-                let is_of_member = code.has(Tag::OfMember) || code == Code::ConntrackFull;
+                let is_of_member = code.has(Tag::OfMember) || Code::SHORTAGES.contains(&code);
                 report
                     .conditions
                     .insert((!is_of_member).then_some(name), Condition::new(code, code.name()));

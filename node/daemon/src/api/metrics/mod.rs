@@ -1,6 +1,7 @@
 //! Metrics for Prometheus. Each scrape reads the values that the threads publish anyway, and asks
 //! the leader for its findings. So metrics cost nothing between scrapes.
 
+mod capacity;
 mod cluster;
 mod exposition;
 mod health;
@@ -53,6 +54,7 @@ impl Sources {
         instances::write(&mut out, &self.view, &presence, &vrrp);
         instances::outages(&mut out, &presence, &self.view.running_outages(&presence, preview));
         servers::write(&mut out, &self.view, &presence.state);
+        capacity::write(&mut out, &self.view.figures.borrow().clone());
         if self.keepalived_names {
             keepalived::write(&mut out, self, &presence.state, &vrrp);
         }

@@ -34,6 +34,7 @@ use crate::director::lease::Lateness;
 use crate::director::services::Loads;
 use crate::director::tracking::TrackedResults;
 use crate::director::vrrp::{InstanceView, VrrpView};
+use crate::member::capacity::Figures;
 use crate::member::{address, datagrams};
 use crate::support::on_demand::OnDemand;
 
@@ -61,6 +62,7 @@ pub(crate) struct View {
     pub(crate) paths: watch::Receiver<Vec<PathStatus>>,
     pub(crate) outages: Outages,
     pub(crate) outbox: watch::Receiver<Outbox>,
+    pub(crate) figures: watch::Receiver<Figures>,
     pub(crate) loads: watch::Receiver<Loads>,
     pub(crate) vrrp: watch::Receiver<VrrpView>,
     pub(crate) own_report: watch::Receiver<MemberReport>,

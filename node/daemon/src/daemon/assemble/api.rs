@@ -105,6 +105,7 @@ impl Daemon {
             paths: channels.paths.reader(),
             outages: self.outages.clone(),
             outbox: self.reporter.outbox(),
+            figures: channels.figures.reader(),
             loads: channels.loads.reader(),
             vrrp: channels.vrrp.reader(),
             own_report: self.own_report.clone(),

@@ -7,6 +7,7 @@
 //! - The **guard**, a second process, releases the leases if the daemon dies or hangs.
 //! - Tasks record this start, events and outages in the log, and look for clones and forks.
 //! - Tasks keep the addresses, the certificate and the timing in the data directory current.
+//! - **capacity** watches conntrack and the source ports, and sends the checks' bare probes.
 //! - **client-probes** tries the other members' VIPs, **holder-probe** answers a load balancer, and
 //!   **disk-reserve** keeps space for the log.
 //!
@@ -62,8 +63,8 @@ use crate::member::dial::Dialer;
 use crate::member::events::{self, Reporter};
 use crate::member::outages::OutageRecorder;
 use crate::member::{
-    address, certificate, client_probes, clones, disk_space, dns, incarnation, introduction,
-    saved_outages, timing,
+    address, capacity, certificate, client_probes, clones, disk_space, dns, incarnation,
+    introduction, saved_outages, timing,
 };
 use crate::support::paced::{Paced, paced};
 use crate::support::thread::{self, Thread};
@@ -279,13 +280,21 @@ impl Daemon {
         }
     }
 
-    /// Starts the threads that answer a load balancer's probes, and that probe the other members.
+    /// Starts the threads that answer a load balancer's probes, watch this host's capacity, and probe
+    /// the other members.
     fn start_probes(&self, holder_probe: Option<SocketAddr>) -> anyhow::Result<()> {
         if let Some(address) = holder_probe {
             let probe = self.holder_probe();
             let report = self.report.clone();
             thread::spawn("holder-probe", move || probe.listen(address, report))?;
         }
+        let inputs = capacity::Inputs {
+            is_director: self.settings.role == Role::Director,
+            state: self.raft.state(),
+            report: self.report.clone(),
+            figures: self.channels.figures.writer(),
+        };
+        thread::spawn("capacity", move || capacity::run(inputs))?;
         let inputs = client_probes::Inputs {
             node: self.settings.node,
             timing: self.timing,

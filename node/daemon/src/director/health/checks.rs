@@ -12,7 +12,8 @@ use leasehold_dataplane::checker::{
 };
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{
-    Alerts, BootNanos, Check, CheckKind, Config, RealName, RealServer, TrackFile, VirtualServer,
+    Alerts, BootNanos, Check, CheckKind, Config, Forward, Protocol, RealName, RealServer,
+    TrackFile, VirtualServer,
 };
 use leasehold_node_core::observability::last_result::LastResult;
 use tokio::sync::watch;
@@ -46,6 +47,8 @@ pub(super) struct CheckSettings {
     alpha: bool,
     /// For `MISC_CHECK`: the default user and group of its program.
     pub(super) alerts: Option<Box<Alerts>>,
+    /// For `MISC_CHECK`: the real server must accept TCP connections at its own address.
+    pub(super) has_tcp_port: bool,
     /// For `FILE_CHECK`: the tracked file.
     pub(super) file: Option<Box<TrackFile>>,
 }
@@ -219,6 +222,13 @@ fn inherited(
     Finding::of(said.iter().map(|(_, said)| *said)).verdict
 }
 
+/// With DR and TUN, a real server may listen only on the VIP.
+fn has_tcp_port(server: &VirtualServer, real: &RealServer) -> bool {
+    server.protocol == Protocol::Tcp
+        && real.lb_kind.unwrap_or(server.lb_kind) == Forward::Nat
+        && real.address.port() != 0
+}
+
 pub(super) fn wanted(config: &Config) -> BTreeMap<CheckId, Arc<CheckSettings>> {
     let mut wanted = BTreeMap::new();
     // The previous real server's checks, by index.
@@ -240,6 +250,7 @@ pub(super) fn wanted(config: &Config) -> BTreeMap<CheckId, Arc<CheckSettings>> {
                     alpha: is_alpha(server, real, &check),
                     // A change of other alert settings must not restart the check.
                     alerts: is_program.then(|| Box::new(config.global.alerts.of_scripts())),
+                    has_tcp_port: is_program && has_tcp_port(server, real),
                     file: file.cloned().map(Box::new),
                     check,
                 };

@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 
 use leasehold_dataplane::Sources;
 use leasehold_dataplane::checker::{Effect, Evidence, ProbeResult};
-use leasehold_dataplane::health::{LocalCheck, Prober};
+use leasehold_dataplane::fence::boot_now;
+use leasehold_dataplane::health::{LocalCheck, Prober, excuse_program};
 use leasehold_model::{Check, FileCheck, TrackFile};
 
 use super::checks::CheckSettings;
@@ -39,7 +40,11 @@ pub(super) enum Method {
         prober: Box<Prober>,
         is_pool_check: bool,
     },
-    Program(Box<misc::Program>),
+    Program {
+        program: Box<misc::Program>,
+        /// For the probe that tells a dead server from a shortage on this host.
+        server: Box<(SocketAddr, bool, Sources)>,
+    },
     /// The check, and the configuration of its tracked file.
     File(FileCheck, Option<Box<TrackFile>>),
 }
@@ -55,11 +60,10 @@ impl Method {
             },
             Err(LocalCheck::Program(misc_check)) => {
                 let alerts = alerts.clone().unwrap_or_default();
-                Self::Program(Box::new(misc::Program::new(
-                    misc_check,
-                    check.delay_loop_ms,
-                    &alerts,
-                )))
+                Self::Program {
+                    program: Box::new(misc::Program::new(misc_check, check.delay_loop_ms, &alerts)),
+                    server: Box::new((real, wanted.has_tcp_port, sources.clone())),
+                }
             }
             Err(LocalCheck::File(file_check)) => Self::File(file_check.clone(), file.clone()),
         }
@@ -93,7 +97,13 @@ impl Method {
                 Err(error) if error.is_verdict() => Outcome::Failed(error.to_string()),
                 Err(error) => Outcome::Unknown(error.to_string()),
             },
-            Self::Program(program) => Box::pin(program.probe()).await,
+            Self::Program { program, server } => {
+                let (begun, (real, has_tcp_port, sources)) = (boot_now(), &**server);
+                let outcome = Box::pin(program.probe()).await;
+                let Outcome::Failed(_) = outcome else { return outcome };
+                let excuse = Box::pin(excuse_program(*real, *has_tcp_port, sources, begun)).await;
+                excuse.map_or(outcome, |shortage| Outcome::Unknown(shortage.to_string()))
+            }
             Self::File(check, file) => {
                 let number = numbers.get(&check.track_file).copied();
                 match file.as_deref().zip(number) {

@@ -10,6 +10,7 @@ use futures::stream::FuturesUnordered;
 use leasehold_dataplane::Sources;
 use leasehold_dataplane::checker::{CheckState, Effect, Finding, Findings, Health, Name, Verdict};
 use leasehold_dataplane::fence::boot_now;
+use leasehold_dataplane::health::lack_of_program;
 use leasehold_model::{Check, CheckKind, Config, Forward, Protocol, VirtualServer};
 use leasehold_node_core::placement::timers::{PREFLIGHT_CHECK_WITHIN, PREFLIGHT_STARTS_WITHIN};
 use leasehold_raft::state::State;
@@ -148,9 +149,14 @@ async fn run_all(checks: ChecksByServer, numbers: &Numbers, sources: &Sources) -
             }
             running.push(async move {
                 let mut method = Method::new(&settings, id.1, sources);
+                let begun = boot_now();
                 let outcome = timeout(PREFLIGHT_CHECK_WITHIN, method.probe(numbers)).await;
                 let limit = PREFLIGHT_CHECK_WITHIN.as_secs();
-                (id, outcome.unwrap_or(Outcome::Failed(format!("no result within {limit} s"))))
+                let late = |_| match lack_of_program(begun, true) {
+                    Some(lack) => Outcome::Unknown(lack.to_string()),
+                    None => Outcome::Failed(format!("no result within {limit} s")),
+                };
+                (id, outcome.unwrap_or_else(late))
             });
         }
     }

@@ -47,11 +47,13 @@ pub(super) struct Finding {
     /// The probe failed locally, or got no HTTP response.
     is_silent: bool,
     failed_status: Option<u16>,
+    /// This host lacked an entry, a port or a descriptor for the probe.
+    is_shortage: bool,
 }
 
 impl Finding {
     pub(super) fn silent(state: ItemState) -> Self {
-        Self { state, is_silent: true, failed_status: None }
+        Self { state, is_silent: true, ..Self::default() }
     }
 
     pub(super) fn write_to(self, facts: &mut Facts, name: String) {
@@ -121,6 +123,12 @@ impl Endpoints {
         };
         let results = &mut running.results;
         let TrackEndpoint { rise, fall, .. } = &running.settings;
+        // A shortage would follow the VIP, so it changes no result.
+        if finding.is_shortage && results.passes.is_healthy().is_some() {
+            let why = failure.unwrap_or_default();
+            results.last.record(ResultKind::Error, &why, Some(took), unix_ms());
+            return false;
+        }
         let kind = if failure.is_some() { ResultKind::Failed } else { ResultKind::Passed };
         results.last.record(kind, failure.as_deref().unwrap_or_default(), Some(took), unix_ms());
         let has_new_state = results.passes.handle_result(failure.is_none(), *rise, *fall);
@@ -172,7 +180,7 @@ impl Probe {
     pub(super) async fn run(&self) -> (Option<String>, Finding) {
         let failed = |why: String, is_silent, failed_status| {
             let state = ItemState::Failed(format!("failed: {why}"));
-            (Some(why), Finding { state, is_silent, failed_status })
+            (Some(why), Finding { state, is_silent, failed_status, is_shortage: false })
         };
         let Some(prober) = &self.prober else {
             return failed("its URL is invalid".to_owned(), true, None);
@@ -185,7 +193,8 @@ impl Probe {
             Err(error) => {
                 let is_silent =
                     if self.is_http { !is_wrong_body(error) } else { !error.is_verdict() };
-                failed(error.to_string(), is_silent, None)
+                let (why, finding) = failed(error.to_string(), is_silent, None);
+                (why, Finding { is_shortage: error.is_shortage(), ..finding })
             }
         }
     }

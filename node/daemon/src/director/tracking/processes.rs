@@ -9,6 +9,7 @@ use std::io::Read;
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold_dataplane::connections::usage::lacks_descriptors;
 use leasehold_node_core::host::tracking::ProcessName;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
@@ -41,7 +42,8 @@ pub(super) async fn watch(task: u64, names: Names, sender: mpsc::Sender<Observed
         // Reading the command line of a process that hangs in the kernel may hang too.
         let scanned = tokio::task::spawn_blocking(move || scan(&all, &without)).await;
         let Ok((counts, pids)) = scanned else { return };
-        if known.as_ref() != Some(&counts) {
+        // Without descriptors, a scan misses processes.
+        if known.as_ref() != Some(&counts) && !lacks_descriptors() {
             known = Some(counts.clone());
             if sender.send(Observed::Processes { task, counts }).await.is_err() {
                 return;

@@ -3,13 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use leasehold_dataplane::connections::usage::lacks_descriptors;
+use leasehold_dataplane::fence::boot_now;
+use leasehold_dataplane::health::lack_of_program;
 use leasehold_model::{BootNanos, Config, ItemResult, TrackScript, Tracking};
 use leasehold_node_core::host::tracking::{Facts, ItemState, Steadiness, Streak};
 use leasehold_node_core::observability::last_result::{LastResult, ResultKind};
 use leasehold_raft::clock::unix_ms;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::MissedTickBehavior;
 
 use super::Observed;
 use crate::support::script::{Ended, Job, RunResult, WordsError, run_check};
@@ -62,6 +65,8 @@ pub(super) struct Report {
     /// The user and the last lines of output: see [`RunResult`].
     details: String,
     took: Duration,
+    /// A shortage on this host may have made the run fail.
+    is_shortage: bool,
 }
 
 impl Scripts {
@@ -117,7 +122,7 @@ impl Scripts {
     }
 
     pub(super) fn handle_report(&mut self, report: Report, config: &Config, now: BootNanos) {
-        let Report { name, task, ended, details, took } = report;
+        let Report { name, task, ended, details, took, is_shortage } = report;
         let (Some(running), Some(script)) =
             (self.running.get_mut(&name), config.scripts.get(&name))
         else {
@@ -135,6 +140,10 @@ impl Scripts {
             }
         };
         running.last.record(kind, &detail, Some(took), unix_ms());
+        // A shortage would follow the VIP, so it changes no result.
+        if is_shortage && running.streak.is_healthy().is_some() {
+            return;
+        }
         if let Ended::Unusable(_) = ended {
             if running.unusable.replace(ended.to_string()) != running.unusable {
                 tracing::error!(script = %name, "the script {ended}");
@@ -221,6 +230,16 @@ pub(super) async fn run_once(job: &Result<Job, WordsError>) -> RunResult {
     }
 }
 
+fn is_shortage(ended: &Ended, begun: BootNanos) -> bool {
+    match ended {
+        Ended::Exited(0) | Ended::Signalled(_) => false,
+        Ended::NotStarted(_) | Ended::Unusable(_) => lacks_descriptors(),
+        Ended::Exited(_) | Ended::TimedOut => {
+            lack_of_program(begun, *ended == Ended::TimedOut).is_some()
+        }
+    }
+}
+
 async fn repeat(
     name: String,
     task: u64,
@@ -233,15 +252,16 @@ async fn repeat(
     start.set_missed_tick_behavior(MissedTickBehavior::Skip);
     loop {
         start.tick().await;
-        let begun = Instant::now();
+        let begun = boot_now();
         let RunResult { ended, details, leftover: left, .. } = run_once(&job).await;
-        let report = |ended, details| {
+        let report = |ended: Ended, details| {
             Observed::Script(Report {
                 name: name.clone(),
                 task,
+                is_shortage: is_shortage(&ended, begun),
                 ended,
                 details,
-                took: begun.elapsed(),
+                took: boot_now().since(begun),
             })
         };
         sender.send(report(ended, details)).await.ok()?;

@@ -1,0 +1,73 @@
+//! How full the conntrack table is, and when it last had no room for a new flow.
+
+use std::time::Duration;
+
+use leasehold_model::BootNanos;
+
+use super::{SOURCE_PORTS, WARN_UNTIL};
+
+/// A drop this long before a probe still counts, since the table is read only now and then.
+const SLACK: Duration = Duration::from_secs(1);
+
+/// What a host lacks for a new connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Lack {
+    #[error("this host's conntrack table is full")]
+    Entries,
+    #[error("this host has run out of source ports")]
+    Ports,
+    #[error("this host has run out of file descriptors")]
+    Descriptors,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Usage {
+    pub entries: u64,
+    /// 0 without conntrack, or without a limit.
+    pub limit: u64,
+    drops: u64,
+    /// When the kernel's count of drops was last found changed, and the likely cause.
+    dropped: Option<(BootNanos, Lack)>,
+}
+
+impl Usage {
+    /// `drops` reads how many new flows the kernel has dropped or evicted. A few are lost in races on
+    /// any host, so they count only while the table is crowded.
+    pub fn handle_reading(
+        &mut self,
+        (entries, limit): (u64, u64),
+        drops: impl FnOnce() -> Option<u64>,
+        now: BootNanos,
+    ) {
+        let before = *self;
+        (self.entries, self.limit) = (entries, limit);
+        if !(self.is_crowded() || before.is_crowded()) {
+            return;
+        }
+        let has_dropped = match drops() {
+            Some(drops) => std::mem::replace(&mut self.drops, drops) != drops,
+            None => self.is_over(99),
+        };
+        if has_dropped {
+            let is_full = self.is_over(90) || before.is_over(90);
+            self.dropped = Some((now, if is_full { Lack::Entries } else { Lack::Ports }));
+        }
+    }
+
+    /// Why the kernel may have dropped a flow that began at `begun` or later.
+    #[must_use]
+    pub fn lack_since(&self, begun: BootNanos) -> Option<Lack> {
+        self.dropped.filter(|(at, _)| at.after(SLACK) >= begun).map(|(_, lack)| lack)
+    }
+
+    /// Whether the entries could be too many for the table, or for one server's source ports.
+    #[must_use]
+    pub fn is_crowded(&self) -> bool {
+        self.is_over(WARN_UNTIL) || self.entries * 100 >= SOURCE_PORTS * WARN_UNTIL
+    }
+
+    #[must_use]
+    pub fn is_over(&self, percent: u64) -> bool {
+        self.limit > 0 && self.entries * 100 >= self.limit * percent
+    }
+}

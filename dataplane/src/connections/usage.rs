@@ -1,0 +1,181 @@
+//! Measures what new connections need: conntrack entries, source ports and descriptors.
+
+use std::collections::{BTreeSet, HashMap};
+use std::fs::File;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::ops::ControlFlow;
+use std::os::unix::fs::FileExt;
+use std::sync::{LazyLock, Mutex, PoisonError};
+use std::time::Duration;
+
+use leasehold_dataplane_core::capacity::{PortsInUse, SOURCE_PORTS, Scan, Usage};
+use leasehold_model::BootNanos;
+use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, NlasIterator};
+use netlink_sys::Socket;
+use netlink_sys::protocols::NETLINK_NETFILTER;
+use nix::time::{ClockId, clock_gettime};
+
+use crate::fence::boot_now;
+use crate::host::sysctl::conntrack_path;
+
+/// `IPCTNL_MSG_CT_GET` and `IPCTNL_MSG_CT_GET_STATS_CPU`.
+const GET_ENTRIES: u16 = 0x101;
+const GET_COUNTERS: u16 = 0x104;
+/// `CTA_STATS_INSERT_FAILED`, `CTA_STATS_DROP` and `CTA_STATS_EARLY_DROP`.
+const DROP_COUNTERS: [u16; 3] = [9, 10, 11];
+/// The size of `nlmsghdr` and `nfgenmsg`.
+const HEADERS: u16 = 20;
+
+/// Thousands of checks may fail at once, and then share a reading.
+const FRESH_FOR: Duration = Duration::from_millis(5);
+
+/// More than the start of a script needs.
+const SPARE_DESCRIPTORS: usize = 8;
+
+/// The descriptors are kept, so that a lack of them does not hide another shortage.
+#[derive(Default)]
+struct Gauges {
+    files: Option<[File; 2]>,
+    socket: Option<Socket>,
+    usage: Usage,
+    read_at: BootNanos,
+}
+
+/// The state of the conntrack table now. All threads share what earlier calls have seen.
+#[must_use]
+pub fn conntrack() -> Usage {
+    static GAUGES: LazyLock<Mutex<Gauges>> = LazyLock::new(Mutex::default);
+    let mut gauges = GAUGES.lock().unwrap_or_else(PoisonError::into_inner);
+    let Gauges { files, socket, usage, read_at } = &mut *gauges;
+    let now = boot_now();
+    if now.since(*read_at) >= FRESH_FOR {
+        *read_at = now;
+        usage.handle_reading(read_size(files).unwrap_or_default(), || read_drops(socket), now);
+    }
+    *usage
+}
+
+fn read_size(kept: &mut Option<[File; 2]>) -> Option<(u64, u64)> {
+    let open = |name| File::open(conntrack_path(name)).ok();
+    let files = kept.take().or_else(|| Some([open("count")?, open("max")?]))?;
+    let read = |file: &File| {
+        let mut text = [0; 24];
+        let length = file.read_at(&mut text, 0).ok()?;
+        str::from_utf8(&text[..length]).ok()?.trim().parse().ok()
+    };
+    let size = (read(&files[0])?, read(&files[1])?);
+    *kept = Some(files);
+    Some(size)
+}
+
+/// Uses netlink, since some kernels lack `/proc/net/stat/nf_conntrack`.
+fn read_drops(kept: &mut Option<Socket>) -> Option<u64> {
+    let socket = kept.take().or_else(|| Socket::new(NETLINK_NETFILTER).ok())?;
+    let mut total = 0;
+    let add = |of_cpu: &[u8]| {
+        let counters = DROP_COUNTERS.iter().filter_map(|kind| find(of_cpu, *kind)?.first_chunk());
+        total += counters.map(|bytes| u64::from(u32::from_be_bytes(*bytes))).sum::<u64>();
+        ControlFlow::Continue(())
+    };
+    dump(&socket, GET_COUNTERS, add).ok()?;
+    *kept = Some(socket);
+    Some(total)
+}
+
+/// Whether this process is about to run out of file descriptors, or has.
+#[must_use]
+pub fn lacks_descriptors() -> bool {
+    let spare: io::Result<Vec<_>> = (0..SPARE_DESCRIPTORS).map(|_| File::open("/")).collect();
+    spare.is_err_and(|error| is_lack_of_descriptors(&error))
+}
+
+pub(crate) fn is_lack_of_descriptors(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE))
+}
+
+/// Counts the source ports that NAT uses towards `servers`, from at most `most` entries. Servers with
+/// under a tenth of their ports in use are left out.
+///
+/// # Errors
+/// If the table can't be read.
+pub fn scan_ports(servers: &BTreeSet<IpAddr>, most: u64) -> io::Result<Scan> {
+    let cpu_time = || clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from);
+    let begun = cpu_time()?;
+    let mut counts = HashMap::<_, u64>::new();
+    let mut seen = 0;
+    let is_whole = dump(&Socket::new(NETLINK_NETFILTER)?, GET_ENTRIES, |entry| {
+        if let Some(pair) = translation(entry).filter(|(.., to)| servers.contains(&to.ip())) {
+            *counts.entry(pair).or_default() += 1;
+        }
+        seen += 1;
+        if seen < most { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    let total = if is_whole { seen } else { conntrack().entries };
+    let mut ports = PortsInUse::new();
+    for ((.., server), count) in counts {
+        let used = (count * total / seen).min(SOURCE_PORTS);
+        if used >= SOURCE_PORTS / 10 {
+            ports.entry(server).and_modify(|most| *most = used.max(*most)).or_insert(used);
+        }
+    }
+    Ok(Scan { ports, is_whole, cpu_time: cpu_time()?.saturating_sub(begun) })
+}
+
+/// The protocol, the new source address and the server of an entry whose source is translated.
+fn translation(entry: &[u8]) -> Option<(u8, IpAddr, SocketAddr)> {
+    // The numbers are those of `ctattr_type`, `ctattr_tuple`, `ctattr_ip` and `ctattr_l4proto`.
+    let (original, reply) = (find(entry, 1)?, find(entry, 2)?);
+    let ends = |tuple| {
+        let addresses = find(tuple, 1)?;
+        let end = |v4, v6| match find(addresses, v4) {
+            Some(bytes) => Some(IpAddr::from(*bytes.first_chunk::<4>()?)),
+            None => Some(IpAddr::from(*find(addresses, v6)?.first_chunk::<16>()?)),
+        };
+        Some((end(1, 3)?, end(2, 4)?))
+    };
+    let ((client, _), (server, source)) = (ends(original)?, ends(reply)?);
+    let ports = find(reply, 2).filter(|_| source != client)?;
+    let port = u16::from_be_bytes(*find(ports, 2)?.first_chunk()?);
+    Some((*find(ports, 1)?.first()?, source, (server, port).into()))
+}
+
+fn find(attributes: &[u8], kind: u16) -> Option<&[u8]> {
+    let mut all = NlasIterator::new(attributes).map_while(Result::ok);
+    let found = all.find(|attribute| attribute.kind() == kind)?;
+    let length = usize::from(found.length());
+    found.into_inner().get(4..length)
+}
+
+/// Passes each message's attributes to `each`, unparsed: the library's parser costs twice as much as
+/// the dump. Returns whether the dump has ended. If it has not, the socket can't be used again.
+fn dump(
+    socket: &Socket,
+    kind: u16,
+    mut each: impl FnMut(&[u8]) -> ControlFlow<()>,
+) -> io::Result<bool> {
+    let (length, flags) = (u32::from(HEADERS), NLM_F_REQUEST | NLM_F_DUMP);
+    let header = [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), &flags.to_ne_bytes(), &[0; 12]];
+    socket.send(&header.concat(), 0)?;
+    let mut datagram = Vec::with_capacity(32 * 1024);
+    loop {
+        datagram.clear();
+        socket.recv(&mut datagram, 0)?;
+        let mut rest = &datagram[..];
+        while let Some(&[a, b, c, d, e, f, .., w, x, y, z]) = rest.get(..HEADERS.into()) {
+            match (u16::from_ne_bytes([e, f]), i32::from_ne_bytes([w, x, y, z])) {
+                (NLMSG_DONE, 0..) => return Ok(true),
+                (NLMSG_DONE | NLMSG_ERROR, code) => {
+                    return Err(io::Error::from_raw_os_error(-code));
+                }
+                _ => {}
+            }
+            let length = u32::from_ne_bytes([a, b, c, d]) as usize;
+            if each(rest.get(HEADERS.into()..length).ok_or(io::ErrorKind::InvalidData)?).is_break()
+            {
+                return Ok(false);
+            }
+            rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
+        }
+    }
+}
