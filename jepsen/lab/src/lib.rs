@@ -45,6 +45,8 @@ mod files;
 pub mod flows;
 mod host_state;
 mod link;
+#[cfg(feature = "full")]
+pub mod load;
 mod mac;
 mod netns;
 pub mod observer;

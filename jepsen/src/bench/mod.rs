@@ -17,6 +17,7 @@ pub mod interfaces;
 mod jitter;
 mod lateness;
 mod lease_thread;
+pub mod load;
 pub mod migration;
 pub mod overload;
 pub mod pair;
@@ -36,7 +37,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use leasehold_lab::vm::{Job, Kernel, has_module, inside};
-use leasehold_lab::{Result, nanos, now_ns, until};
+use leasehold_lab::{Host, Process, Program, Result, nanos, now_ns, until};
 
 use crate::workload::pool::failed;
 
@@ -71,6 +72,12 @@ fn run_on(kernel: Kernel, binary: &Path, words: &str) -> Result<bool> {
 fn names(values: &[impl ValueEnum]) -> String {
     let values = values.iter().filter_map(ValueEnum::to_possible_value);
     Vec::from_iter(values.map(|value| value.get_name().to_owned())).join(",")
+}
+
+fn start_haproxy(host: &Host, config: &str) -> Result<Process> {
+    const FILE: &str = "/run/haproxy.cfg";
+    std::fs::write(host.file(FILE), config).map_err(failed(FILE))?;
+    Program::new("haproxy", "haproxy").args(["-f", FILE]).start(host)
 }
 
 /// Waits for `span`.

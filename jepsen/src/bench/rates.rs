@@ -10,7 +10,7 @@ use leasehold_lab::cluster::{Cluster, instance};
 use leasehold_lab::peers::keepalived::Keepalived;
 use leasehold_lab::site::{LATER, Mode, NatSite, RealServer, ask, plan};
 use leasehold_lab::vm::has_module;
-use leasehold_lab::{Host, LabError, Process, Program, Result, until};
+use leasehold_lab::{Host, LabError, Process, Result, until};
 
 use super::{spread, wait_out};
 
@@ -96,15 +96,12 @@ fn start_keepalived(host: &Host, real_server: &Host) -> Result<Keepalived> {
 }
 
 fn start_haproxy(host: &Host) -> Result<Process> {
-    const FILE: &str = "/run/haproxy.cfg";
     let config = format!(
         "global\n maxconn 200\ndefaults\n mode tcp\n timeout connect 2s\n timeout client 9s\n \
          timeout server 9s\nlisten web\n bind :80\n server rs1 {}:80\n",
         REAL_SERVER.1
     );
-    std::fs::write(host.file(FILE), config)
-        .map_err(|error| LabError::Argument(format!("{FILE}: {error}")))?;
-    Program::new("haproxy", "haproxy").args(["-f", FILE]).start(host)
+    super::start_haproxy(host, &config)
 }
 
 /// The requests a second of wrk's 16 connections over 2 s.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::bench::balanced_clients::Before;
 use crate::bench::balancing::{Change, Kind as Forwarding};
-use crate::bench::{Rows, checks, migration, overload, pair, real_servers, removal, rolling};
+use crate::bench::{Rows, checks, load, migration, overload, pair, real_servers, removal, rolling};
 use clap::{Subcommand, ValueEnum};
 use leasehold_lab::cluster::Fault;
 use leasehold_lab::peers::arbiter::Store;
@@ -118,6 +118,8 @@ pub enum Bench {
         #[arg(long, value_delimiter = ',', default_value = "1,2000")]
         servers: Vec<usize>,
     },
+    /// Measure thousands of new connections a second, their cost, and faults under them, beside HAProxy
+    Load(load::Options),
     /// Kill two of three directors, restart one, and measure when the VIP goes down and returns
     Quorum {
         #[arg(long, default_value_t = 3)]

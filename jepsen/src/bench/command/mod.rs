@@ -11,7 +11,7 @@ use crate::bench::balancing::{BalancingCluster, Change, LoadResults as Served};
 use crate::bench::writes::{changes, narrow, upgrade};
 use crate::bench::{
     Rows, adverts, checks, connections, convergence, crowd, durability, failover, flapping,
-    has_ipvs, headline, idle, interfaces, migration, names, overload, pair, quorum, rates,
+    has_ipvs, headline, idle, interfaces, load, migration, names, overload, pair, quorum, rates,
     real_servers, removal, renewals, rolling, run_emulated, run_on, spread, steady,
     waiting_clients, writes,
 };
@@ -50,6 +50,7 @@ pub fn run(bench: Bench) -> Result<bool, LabError> {
         Bench::Crowd { instances, moves } => {
             rows(crowd::HEAD, instances, |count| crowd::run(binary.clone(), count, moves))
         }
+        Bench::Load(options) => load::run(&binary, &options, print_line),
         Bench::Rates { servers } => rows(rates::HEAD, servers, rates::run),
         Bench::Changes { services, changes: count } => {
             rows(changes::HEAD, services, |size| changes::run(binary.clone(), size, count))

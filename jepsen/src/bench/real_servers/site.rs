@@ -6,13 +6,14 @@ use std::path::Path;
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
 use leasehold_lab::peers::keepalived::Keepalived;
 use leasehold_lab::site::profile;
-use leasehold_lab::{Host, Lan, Process, Program, Result, until};
+use leasehold_lab::{Host, Lan, Process, Result, until};
 
 use super::Balancer;
+use crate::bench::start_haproxy;
 use crate::history::RealServerFault::{self, GracefulStop, PowerLoss, Restart, Stop};
 use crate::history::RealServerTrial;
 use crate::workload::pool::server::Server;
-use crate::workload::pool::{Check, Pool, Replies, Schedule, Service, address_on, clients, failed};
+use crate::workload::pool::{Check, Pool, Replies, Schedule, Service, address_on, clients};
 
 const FAULTS: [RealServerFault; 4] = [Stop, Restart, GracefulStop, PowerLoss];
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 168, 1, 100));
@@ -158,7 +159,6 @@ fn keepalived(host: &Host, pool: &Pool, is_tuned: bool) -> Result<Keepalived> {
 
 /// The default timeouts are those of Debian's haproxy.cfg.
 fn haproxy(host: &Host, pool: &Pool, is_tuned: bool) -> Result<Process> {
-    const FILE: &str = "/run/haproxy.cfg";
     let settings = if is_tuned {
         "timeout connect 1s\noption redispatch 1\n\
          option srvtcpka\nsrvtcpka-idle 5s\nsrvtcpka-intvl 1s\nsrvtcpka-cnt 5\n"
@@ -177,6 +177,5 @@ fn haproxy(host: &Host, pool: &Pool, is_tuned: bool) -> Result<Process> {
             address.port()
         );
     }
-    std::fs::write(host.file(FILE), config).map_err(failed(FILE))?;
-    Program::new("haproxy", "haproxy").args(["-f", FILE]).start(host)
+    start_haproxy(host, &config)
 }
