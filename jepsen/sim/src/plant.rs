@@ -29,6 +29,8 @@ pub enum Plant {
     BindNotTested,
     /// With --placement: a director reports late services after every takeover.
     LateServicesAlwaysReported,
+    /// With --placement: a new holder binds its VIPs although their services are missing.
+    BoundWithoutServices,
     /// With --placement: members claim that the client check has passed on every new holder.
     EveryMoveHelps,
     /// With --cloud: a holder's reads always show its confirmed address.

@@ -35,6 +35,8 @@ pub(crate) enum MachineFault {
     ServicesFail,
     /// The services of a new lease are programmed late.
     ServicesSlow,
+    /// The kernel refuses the services of a new lease, which no probe foresees.
+    ServicesRefused,
     /// A firewall drops the service, which only the other members can see.
     DropsClients,
 }
@@ -63,6 +65,8 @@ pub(crate) struct Kernel {
     /// Whether the host's daemon believes that it is the leader.
     pub(crate) leads: bool,
     pub(crate) machine: MachineState,
+    /// The groups with an open lease whose services are slow or refused.
+    pub(crate) lacks_services: BTreeSet<GroupId>,
     /// The script that tracks a service which has died.
     pub(crate) dead_service: Option<&'static str>,
 }
@@ -78,6 +82,7 @@ impl Kernel {
             binds_in: QUICK,
             leads: false,
             machine: MachineState::default(),
+            lacks_services: BTreeSet::new(),
             dead_service: None,
         }
     }

@@ -113,6 +113,7 @@ fn planted_placement_bugs_are_found() {
         ("checks-claimed-early", " All("),
         ("bind-not-tested", " Restart("),
         ("late-services-always-reported", " AllSlow("),
+        ("bound-without-services", " Return("),
         ("every-move-helps", " AllDropClients"),
     ] {
         let run = simulate(&["--placement", "--seed", "1", "--hours", "1", "--plant", plant]);

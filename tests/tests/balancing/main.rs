@@ -9,6 +9,7 @@ mod handover;
 mod host_libraries;
 mod ipvsadm;
 mod methods;
+mod missing_services;
 mod nat;
 mod new_real_server;
 mod one_network;

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_model::{BootNanos, MemberReport, Role, Zoned};
+use leasehold_model::{BootNanos, Cause, MemberReport, Role, Zoned};
 use leasehold_node_core::host::serving::{PassOutcome, Serving};
 use leasehold_node_core::lease::member::{Desired, Fencing, KernelCommand, Member, Settings};
 use leasehold_node_core::lease::renewals::Liveness;
-use leasehold_node_lease::holding::{self, Host, Inputs};
+use leasehold_node_core::lease::report::Fact;
+use leasehold_node_lease::holding::{self, Host, Inputs, Order};
 use leasehold_node_lease::{Outages, ReportSender, ToLeader, ToVoters};
 use leasehold_raft::clock::boot_now;
 use leasehold_raft::lease::Closed;
@@ -49,11 +50,25 @@ pub(super) async fn run(
     let (own_report, (orderer, orders)) = (report.subscribe(), mpsc::channel(ORDERS_MAX));
     let (desired, done) = (watch::Sender::default(), watch::Sender::default());
     let programmed = done.subscribe();
-    tokio::spawn(bind(parts.clone(), desired.subscribe(), done));
+    let (ready, services_ready) = watch::channel(0);
+    let binder = Binder {
+        desired: desired.subscribe(),
+        services_ready,
+        done,
+        report: report.clone(),
+        orders: orderer.clone(),
+    };
+    tokio::spawn(bind(parts.clone(), binder));
     if parts.world.lock().tests_placement {
         if is_director {
             let desired = desired.subscribe();
-            tokio::spawn(report::run(parts.clone(), report.clone(), orderer.clone(), desired));
+            tokio::spawn(report::run(
+                parts.clone(),
+                report.clone(),
+                orderer.clone(),
+                desired,
+                ready,
+            ));
         }
         tokio::spawn(super::client_probes::run(
             parts.clone(),
@@ -153,16 +168,46 @@ impl Host for Machine {
     fn woke_late(&mut self, _: Duration) {}
 }
 
+/// The channels of the task that binds VIPs.
+struct Binder {
+    desired: watch::Receiver<Desired>,
+    /// The last serial whose services are programmed or refused.
+    services_ready: watch::Receiver<u64>,
+    done: watch::Sender<u64>,
+    report: ReportSender,
+    orders: mpsc::Sender<Order>,
+}
+
 /// Runs the product's [`Serving`] on the simulated kernel. A pass may be delayed, and is applied only
 /// if all its addresses are behind the fence.
-async fn bind(parts: Parts, mut desired: watch::Receiver<Desired>, done: watch::Sender<u64>) {
+async fn bind(
+    parts: Parts,
+    Binder { mut desired, mut services_ready, done, report, orders }: Binder,
+) {
     let (host, mut serving) = (parts.host(), Serving::new());
-    while desired.changed().await.is_ok() {
+    loop {
+        let has_services = !serving.desired().state.config.virtual_servers.is_empty();
+        let due = serving.poll_timeout().filter(|_| has_services);
+        let pause = due.unwrap_or_default().since(boot_now());
+        tokio::select! {
+            biased;
+            changed = desired.changed() => if changed.is_err() { return },
+            Ok(()) = services_ready.changed(), if due.is_some() => {}
+            () = async { tokio::time::sleep(pause).await }, if due.is_some() => {}
+        }
         let latest = desired.borrow_and_update().clone();
         let serial = latest.serial;
+        serving.handle_services_ready(*services_ready.borrow_and_update());
         serving.handle_desired(latest, parts.timing.ttl, boot_now());
-        serving.handle_services_ready(serial);
-        serving.handle_timeout(boot_now());
+        let late = serving.handle_timeout(boot_now());
+        if !late.is_empty() {
+            report.send(Fact::ServicesLate(late));
+        }
+        if parts.plant != Some(Plant::BoundWithoutServices) {
+            for group in serving.give_way(&report.borrow()) {
+                let _ = orders.try_send(Order::Surrender(group, Cause::Unserviceable));
+            }
+        }
         let pass = serving.begin_pass();
         let takes = parts.world.lock().kernels[host].binds_in;
         if !takes.is_zero() {

@@ -411,9 +411,13 @@ fn placement_document(number: u64) -> Result<Config, String> {
             "director": {"host-0": {"priority": first}, "host-1": {"priority": second}},
         })
     };
-    let instances = json!({"VI_1": instance(1, [150, 120]), "VI_2": instance(2, [120, 150])});
-    let text =
-        json!({"global": {"router_id": {COUNTER: number.to_string()}}, "instance": instances});
+    let service =
+        |last: u8| json!({"service": {"address": format!("192.0.2.{last}:80")}, "real_server": []});
+    let text = json!({
+        "global": {"router_id": {COUNTER: number.to_string()}},
+        "instance": {"VI_1": instance(1, [150, 120]), "VI_2": instance(2, [120, 150])},
+        "virtual_server": [service(1), service(2)],
+    });
     let mut config: Config = serde_json::from_value(text).map_err(|error| error.to_string())?;
     for (instance, (name, weight)) in
         config.instances.values_mut().zip([("vital", 0), ("bonus", -60)])

@@ -8,7 +8,7 @@ use std::time::Duration;
 use leasehold_model::{BootNanos, Cause, GroupId, Revision};
 use leasehold_node_core::host::tracking::{Facts, ItemState, Verdict, evaluate};
 use leasehold_node_core::lease::member::Desired;
-use leasehold_node_core::lease::report::{BindProbes, Fact, Reasons};
+use leasehold_node_core::lease::report::{BindProbes, Fact};
 use leasehold_node_lease::ReportSender;
 use leasehold_node_lease::holding::Order;
 use leasehold_raft::clock::boot_now;
@@ -24,7 +24,7 @@ use crate::world::MachineFault;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How long a slow machine needs to program the services of a new lease.
-const SLOW_SERVICES_TAKE: Duration = Duration::from_secs(2);
+const SLOW_SERVICES_TAKE: Duration = Duration::from_secs(3);
 
 struct Checks {
     parts: Parts,
@@ -38,6 +38,9 @@ struct Checks {
     checked: Option<Arc<State>>,
     fault: Option<MachineFault>,
     open: BTreeSet<GroupId>,
+    /// The groups whose services are under way, or were refused.
+    missing: BTreeSet<GroupId>,
+    services_ready: watch::Sender<u64>,
     services_ready_at: BootNanos,
 }
 
@@ -46,6 +49,7 @@ pub(super) async fn run(
     report: ReportSender,
     orders: mpsc::Sender<Order>,
     desired: watch::Receiver<Desired>,
+    services_ready: watch::Sender<u64>,
 ) {
     let (probes, verdicts, checking, checked, fault, open, services_ready_at) = Default::default();
     let mut checks = Checks {
@@ -58,6 +62,8 @@ pub(super) async fn run(
         checked,
         fault,
         open,
+        missing: BTreeSet::new(),
+        services_ready,
         services_ready_at,
     };
     loop {
@@ -68,7 +74,8 @@ pub(super) async fn run(
 }
 
 impl Checks {
-    fn poll(&mut self, Desired { state, open, .. }: &Desired, now: BootNanos) {
+    fn poll(&mut self, desired: &Desired, now: BootNanos) {
+        let Desired { state, open, .. } = desired;
         let machine = self.parts.world.lock().kernels[self.parts.host()].machine;
         if state.config.instances.is_empty() {
             return;
@@ -96,7 +103,7 @@ impl Checks {
         self.report.send(Fact::Interfaces { up, without_neighbours });
         self.check_binding(state, &held, now);
         self.check_tracking(state, &held);
-        self.check_services(state, &held, now);
+        self.check_services(desired, now);
     }
 
     fn plants(&self, plant: Plant) -> bool {
@@ -159,29 +166,27 @@ impl Checks {
         faulty.for_each(|(_, group)| self.surrender(**group));
     }
 
-    fn check_services(
-        &mut self,
-        state: &State,
-        held: &BTreeMap<&String, &GroupId>,
-        now: BootNanos,
-    ) {
-        let new = held.iter().filter(|(_, group)| !self.open.contains(group));
-        let new: BTreeSet<String> = new.map(|(name, _)| (*name).clone()).collect();
-        self.open = held.values().map(|group| **group).collect();
-        let failed = |names: &mut dyn Iterator<Item = &String>| -> Reasons {
-            names.map(|name| (name.clone(), "no scheduler".to_owned())).collect()
-        };
-        let checked = self.checked_revision(state);
+    /// Programs the services of new leases. A refusal is reported until the fault ends.
+    fn check_services(&mut self, Desired { state, open, serial, .. }: &Desired, now: BootNanos) {
+        let open: BTreeSet<GroupId> = open.keys().copied().collect();
+        let new = &open - &std::mem::replace(&mut self.open, open.clone());
         if self.fault == Some(MachineFault::ServicesSlow) && !new.is_empty() {
             self.services_ready_at = now.after(SLOW_SERVICES_TAKE);
-            self.report.send(match self.plants(Plant::LateServicesAlwaysReported) {
-                true => Fact::Services { failures: failed(&mut new.iter()), checked },
-                false => Fact::ServicesLate(new),
-            });
-        } else if now >= self.services_ready_at {
+        }
+        let is_busy = now < self.services_ready_at;
+        match is_busy || self.fault == Some(MachineFault::ServicesRefused) {
+            true => self.missing.extend(&new),
+            false => self.missing.clear(),
+        }
+        self.parts.world.lock().kernels[self.parts.host()].lacks_services = &self.missing & &open;
+        if !is_busy || self.plants(Plant::LateServicesAlwaysReported) {
             let fails = self.fault == Some(MachineFault::ServicesFail);
-            let failures = failed(&mut state.groups.keys().filter(|_| fails));
-            self.report.send(Fact::Services { failures, checked });
+            let all =
+                state.groups.iter().filter(|(_, group)| fails || self.missing.contains(group));
+            let failures = all.map(|(name, _)| (name.clone(), "no scheduler".to_owned())).collect();
+            self.report.send(Fact::Services { failures, checked: self.checked_revision(state) });
+            self.services_ready
+                .send_if_modified(|ready| std::mem::replace(ready, *serial) != *serial);
         }
     }
 }

@@ -26,6 +26,9 @@ const FORGOTTEN_AFTER: u64 = 66 * SECOND;
 /// The longest outage after one fault, in ttls.
 const OUTAGE_MAX: u64 = 3;
 
+/// What each turn of a slow director adds to an outage.
+const SLOW_TURN: u64 = 3 * SECOND;
+
 /// The longest time that a director needs to check a new configuration, in milliseconds.
 const CHECKS_TAKE_MAX_MS: u64 = 2_000;
 
@@ -42,8 +45,12 @@ enum Scenario {
     Restart(usize),
     /// A configuration change gives all machines the same fault.
     All(MachineFault),
+    /// One host is drained for a moment, and then lacks the services of the instances that return.
+    Return(usize, MachineFault),
     /// All machines become slow, and one host is drained for a moment.
     AllSlow(usize),
+    /// All kernels refuse the services of a new lease, and one host is drained for a moment.
+    AllRefuse(usize),
     /// All machines drop their clients, so the fault follows each VIP.
     AllDropClients,
 }
@@ -65,6 +72,8 @@ struct Seen {
     last_move: u64,
     last_served: u64,
     longest_outage: u64,
+    /// A host has answered for the VIP without its services.
+    was_refused: bool,
 }
 
 impl Trial {
@@ -79,6 +88,29 @@ impl Trial {
         )
     }
 
+    /// The host that is drained in the first second of the trial.
+    fn drained_host(&self) -> Option<usize> {
+        match self.scenario {
+            _ if self.is_healed => None,
+            Scenario::Return(host, _) | Scenario::AllSlow(host) | Scenario::AllRefuse(host) => {
+                Some(host)
+            }
+            Scenario::Start
+            | Scenario::One(..)
+            | Scenario::Restart(_)
+            | Scenario::All(_)
+            | Scenario::AllDropClients => None,
+        }
+    }
+
+    /// How many slow directors an instance may meet in a row.
+    fn slow_turns(&self, hosts: usize) -> u64 {
+        if matches!(self.scenario, Scenario::AllSlow(_)) {
+            return hosts as u64 + 1;
+        }
+        u64::from(matches!(self.scenario, Scenario::Return(_, MachineFault::ServicesSlow)))
+    }
+
     fn has_rounds(&self) -> bool {
         matches!(self.scenario, Scenario::AllDropClients) && !self.is_healed
     }
@@ -87,6 +119,7 @@ impl Trial {
         match self.is_healed && self.drops_clients() {
             true => FORGOTTEN_AFTER,
             false if self.has_rounds() => FOLLOWS_FOR,
+            false if self.drained_host().is_some() => 2 * WATCHED_FOR,
             false => WATCHED_FOR,
         }
     }
@@ -101,7 +134,9 @@ impl Trial {
             Scenario::AllDropClients => 3 * hosts,
             Scenario::All(_) => 0,
             // Each director may turn out to be slow once, and then gets the instance back.
-            Scenario::AllSlow(_) => 2 * hosts + 2,
+            Scenario::AllSlow(_) | Scenario::AllRefuse(_) => 2 * hosts + 2,
+            // Away, back, away for the fault, and back once a slow director has finished.
+            Scenario::Return(..) => 4,
         }
     }
 
@@ -113,9 +148,14 @@ impl Trial {
                 (script == ["vital", "bonus"][instance]).then_some(host)
             }
             Scenario::One(host, _) | Scenario::Restart(host) => Some(host),
+            Scenario::Return(host, MachineFault::ServicesRefused) => {
+                (host == instance).then_some(host)
+            }
             Scenario::Start
             | Scenario::All(_)
+            | Scenario::Return(..)
             | Scenario::AllSlow(_)
+            | Scenario::AllRefuse(_)
             | Scenario::AllDropClients => None,
         }
     }
@@ -144,15 +184,16 @@ impl Simulation {
             if std::mem::replace(&mut seen.epoch, epoch).is_some_and(|old| Some(old) != epoch) {
                 (seen.moves, seen.last_move) = (seen.moves + 1, self.now);
             }
-            if !world.answerers(address(instance)).is_empty() {
+            for host in world.answerers(address(instance)) {
                 seen.last_served = self.now;
+                seen.was_refused |=
+                    group.is_some_and(|it| world.kernels[host].lacks_services.contains(it));
             }
             let outage = self.now - seen.last_served.max(trial.since);
             seen.longest_outage = seen.longest_outage.max(outage);
         }
         drop(world);
-        if let Scenario::AllSlow(host) = trial.scenario
-            && !trial.is_healed
+        if let Some(host) = trial.drained_host()
             && self.now == trial.since + SECOND
         {
             self.hosts[host].submit(OperatorRequest::Drain(host, false));
@@ -172,16 +213,20 @@ impl Simulation {
     }
 
     fn judge(&self, trial: &Trial, instance: usize) -> Option<String> {
-        let Seen { moves, last_move, longest_outage, .. } = trial.seen[instance];
+        let Seen { moves, last_move, longest_outage, was_refused, .. } = trial.seen[instance];
         let holders = self.site.world.lock().answerers(address(instance));
         let is_start = matches!(trial.scenario, Scenario::Start);
-        let fault = if moves > trial.moves_max(self.hosts.len()) {
+        let outage_max =
+            OUTAGE_MAX * self.bounds.ttl_ms * TICK + trial.slow_turns(self.hosts.len()) * SLOW_TURN;
+        let fault = if was_refused && matches!(trial.scenario, Scenario::Return(..)) {
+            "was bound without its services".to_owned()
+        } else if moves > trial.moves_max(self.hosts.len()) {
             format!("moved {moves} times")
         } else if trial.has_rounds() && moves < self.hosts.len() {
             "was not tried on every director".to_owned()
         } else if !trial.has_rounds() && last_move + trial.length() / 3 > self.now {
             "did not settle".to_owned()
-        } else if !is_start && longest_outage > OUTAGE_MAX * self.bounds.ttl_ms * TICK {
+        } else if !is_start && longest_outage > outage_max {
             format!("was down for {} ms", longest_outage / TICK)
         } else if trial.unfit_host(instance).is_some_and(|host| holders.contains(&host)) {
             "stayed on the faulty host".to_owned()
@@ -203,10 +248,13 @@ impl Simulation {
         let changes = self.site.ledger.lock().map_or(0, |ledger| ledger.acknowledged.len() as u64);
         for index in 0..self.hosts.len() {
             let (fault, from_change) = match scenario {
-                Scenario::One(host, fault) => ((host == index).then_some(fault), 0),
+                Scenario::One(host, fault) | Scenario::Return(host, fault) => {
+                    ((host == index).then_some(fault), 0)
+                }
                 Scenario::Restart(host) => ((host == index).then_some(MachineFault::BindFails), 0),
                 Scenario::All(fault) => (Some(fault), changes + 1),
                 Scenario::AllSlow(_) => (Some(MachineFault::ServicesSlow), 0),
+                Scenario::AllRefuse(_) => (Some(MachineFault::ServicesRefused), 0),
                 Scenario::AllDropClients => (Some(MachineFault::DropsClients), 0),
                 Scenario::Start => (None, 0),
             };
@@ -220,7 +268,9 @@ impl Simulation {
             Scenario::All(_) => self.ask_leader(OperatorRequest::Configure),
             _ if is_healed => {}
             Scenario::Restart(host) => self.kill(host, 1_000, true),
-            Scenario::AllSlow(host) => self.hosts[host].submit(OperatorRequest::Drain(host, true)),
+            Scenario::Return(host, _) | Scenario::AllSlow(host) | Scenario::AllRefuse(host) => {
+                self.hosts[host].submit(OperatorRequest::Drain(host, true))
+            }
             Scenario::One(..) | Scenario::Start | Scenario::AllDropClients => {}
         }
         let seen = last.seen.map(|seen| Seen { epoch: seen.epoch, ..Seen::default() });
@@ -246,7 +296,8 @@ impl Simulation {
             Some(Plant::LateServicesAlwaysReported) => 1,
             Some(Plant::ChecksClaimedEarly) => 2,
             Some(Plant::EveryMoveHelps) => 5,
-            Some(_) | None => below(10),
+            Some(Plant::BoundWithoutServices) => 6,
+            Some(_) | None => below(13),
         };
         match kind {
             0 => Scenario::Restart(host),
@@ -254,6 +305,9 @@ impl Simulation {
             2 | 3 => Scenario::All(faults[below(3)]),
             4 => Scenario::One(host, MachineFault::DropsClients),
             5 => Scenario::AllDropClients,
+            6 => Scenario::Return(host % INSTANCES, MachineFault::ServicesRefused),
+            7 => Scenario::Return(host % INSTANCES, MachineFault::ServicesSlow),
+            8 => Scenario::AllRefuse(host),
             _ => Scenario::One(host, faults[below(faults.len())]),
         }
     }

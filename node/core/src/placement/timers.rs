@@ -240,6 +240,10 @@ pub fn services_within(ttl: Duration) -> Duration {
     ttl.max(Duration::from_secs(1)) * 2
 }
 
+/// A director that is late again within [`LATE_REPORT_INTERVAL`] keeps its lease. If another director
+/// could have served, its addresses wait this many times [`services_within`].
+pub const SLOW_SERVICES_WAITS: u32 = 5;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -315,6 +319,7 @@ mod tests {
             format!("{GRACE_TTLS} ttls without progress"),
             format!("{} ttls, doubling up to {}", PROBATION_TTLS.0, PROBATION_TTLS.1),
             format!("at least {} s", s(services_within(Duration::ZERO))),
+            format!("at least {} s", s(services_within(Duration::ZERO) * SLOW_SERVICES_WAITS)),
         ] {
             assert!(page.contains(&text), "the rules of placement lack {text:?}");
         }

@@ -1,5 +1,7 @@
 //! The steps by which a director takes up one group's VIPs, and gives them up again.
 
+use std::collections::BTreeSet;
+
 use leasehold_model::{BootNanos, Epoch, Zoned};
 
 use crate::lease::member::GroupPlan;
@@ -8,6 +10,9 @@ use crate::lease::member::GroupPlan;
 pub enum Step {
     /// New VIPs wait until their services are programmed, or clients would be refused.
     AwaitingServices(ServicesWait),
+    /// The services are missing, and the lease is being given up, so that another director serves the
+    /// group. No VIP is bound.
+    GivingWay,
     /// The next pass binds the VIPs and announces them. The group stays at this step while a VIP is
     /// withheld, and each audit tries again.
     #[default]
@@ -25,6 +30,9 @@ pub struct ServicesWait {
     pub(super) serial: u64,
     /// At this time the VIPs are bound anyway: partial service is better than none.
     pub(super) until: BootNanos,
+    /// Replaces `until`, once that has passed, for a group that [may give way](Group::may_give_way).
+    /// It matters only if the delay is not reported, since the group otherwise gives way at once.
+    pub(super) at_last: BootNanos,
 }
 
 #[derive(Debug, Default)]
@@ -47,26 +55,29 @@ impl Group {
             (None, _) => Step::Releasing,
             (Some(_), None) => Step::Binding,
             (Some(_), Some(wait)) => {
-                let until = self.wait().map_or(wait.until, |earlier| earlier.until);
-                Step::AwaitingServices(ServicesWait { until, ..wait })
+                let earlier = self.wait().unwrap_or(wait);
+                Step::AwaitingServices(ServicesWait { serial: wait.serial, ..earlier })
             }
         };
     }
 
-    /// Ends the wait for services if it `is_over`. Returns whether it did.
-    pub(super) fn end_wait(&mut self, is_over: impl Fn(ServicesWait) -> bool) -> bool {
-        let ends = self.wait().is_some_and(is_over);
-        if ends {
-            self.step = Step::Binding;
-        }
-        ends
+    /// Whether the group could go to another director without a VIP being unbound here.
+    pub(super) fn may_give_way(&self, plan: Option<&GroupPlan>, bound: &BTreeSet<Zoned>) -> bool {
+        plan.is_some_and(|plan| plan.has_substitute)
+            && self.taken.is_none()
+            && !self.vips.iter().any(|vip| bound.contains(vip))
+    }
+
+    /// Whether VIPs that are not bound yet must stay unbound.
+    pub(super) fn holds_back(&self) -> bool {
+        matches!(self.step, Step::AwaitingServices(_) | Step::GivingWay)
     }
 
     /// Records a pass for an open lease. `is_bound` tells whether the pass left a VIP bound.
     pub(super) fn handle_pass(&mut self, plan: &GroupPlan, is_bound: impl Fn(&Zoned) -> bool) {
         self.vips = plan.vips().collect();
         self.announced = Some(plan.epoch);
-        if self.wait().is_none() {
+        if !self.holds_back() {
             self.step = if self.vips.iter().all(is_bound) { Step::Serving } else { Step::Binding };
         }
         if self.step == Step::Serving {

@@ -1,9 +1,10 @@
 //! Decides which VIPs to bind, announce, unbind and forward, as leases open and close. Each group
 //! goes through its own [`Step`]s. In a cloud, each of its instances then has an [`attachment`].
 //!
-//! After each event, the caller takes a [`Pass`] from [`begin_pass`](Serving::begin_pass), applies
-//! it to the kernel, and returns it to [`end_pass`](Serving::end_pass). A pass covers only the groups
-//! that have changed. An *audit* is a pass that covers everything, and so repairs outside changes.
+//! After each event, the caller asks which groups [give way](Serving::give_way). It then takes a [`Pass`]
+//! from [`begin_pass`](Serving::begin_pass), applies it to the kernel, and returns it to
+//! [`end_pass`](Serving::end_pass). A pass covers only the groups that have changed. An *audit* is a
+//! pass that covers everything, and so repairs outside changes.
 
 pub mod attachment;
 mod group;
@@ -15,10 +16,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_dataplane_core::plan::Binding;
-use leasehold_model::{BootNanos, Epoch, GroupId, Zoned};
+use leasehold_model::{BootNanos, Epoch, GroupId, MemberReport, Zoned};
 
-use crate::lease::member::{ANNOUNCED_WITHIN, Desired, yields};
-use crate::placement::timers::services_within;
+use crate::lease::member::{ANNOUNCED_WITHIN, Desired, MISSING_SERVICES, yields};
+use crate::placement::timers::{SLOW_SERVICES_WAITS, services_within};
 use group::Group;
 
 pub use group::{ServicesWait, Step};
@@ -97,7 +98,9 @@ impl Serving {
         }
         let lacks_services =
             !state.config.virtual_servers.is_empty() && self.services_ready < *serial;
-        let wait = ServicesWait { serial: *serial, until: now.after(services_within(ttl)) };
+        let [until, at_last] =
+            [1, SLOW_SERVICES_WAITS].map(|waits| now.after(services_within(ttl) * waits));
+        let wait = ServicesWait { serial: *serial, until, at_last };
         for (&group, _, plan) in open.since(&before.open) {
             let mut has_new_vip = false;
             for vip in plan.into_iter().flat_map(|plan| plan.vips()) {
@@ -113,14 +116,53 @@ impl Serving {
     /// Records that programming the services of the desired state `serial` has succeeded or failed.
     pub fn handle_services_ready(&mut self, serial: u64) {
         self.services_ready = serial;
-        self.end_waits(|wait| wait.serial <= serial);
+        for (id, group) in &mut self.groups {
+            if group.wait().is_some_and(|wait| wait.serial <= serial) {
+                group.step = Step::Binding;
+                self.due_groups.insert(*id);
+            }
+        }
     }
 
-    /// Returns the groups that have just given up waiting for their services.
-    pub fn handle_timeout(&mut self, now: BootNanos) -> BTreeSet<GroupId> {
+    /// Returns the instances whose services have just turned out to be late. Report them before
+    /// [`give_way`](Self::give_way).
+    pub fn handle_timeout(&mut self, now: BootNanos) -> BTreeSet<String> {
         let forwarded = self.just_unbound.extract_if(.., |_, from| *from <= now);
         self.due_vips.extend(forwarded.map(|(vip, _)| vip));
-        self.end_waits(|wait| wait.until <= now)
+        let mut late = BTreeSet::new();
+        for (id, group) in &mut self.groups {
+            let Some(wait) = group.wait().filter(|wait| wait.until <= now) else { continue };
+            let waits_on =
+                now < wait.at_last && group.may_give_way(self.desired.open.get(id), &self.bound);
+            group.step = match waits_on {
+                true => Step::AwaitingServices(ServicesWait { until: wait.at_last, ..wait }),
+                false => Step::Binding,
+            };
+            late.insert(*id);
+        }
+        if late.is_empty() {
+            return BTreeSet::new();
+        }
+        self.due_groups.extend(&late);
+        let late = self.desired.state.groups.iter().filter(|(_, group)| late.contains(group));
+        late.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Returns the groups whose leases must be given up, because this director's `report` says that
+    /// their services are missing. Their VIPs stay unbound, so clients wait and are not refused. A
+    /// failure must be in the report before its serial is [ready](Self::handle_services_ready).
+    pub fn give_way(&mut self, report: &MemberReport) -> BTreeSet<GroupId> {
+        let Desired { state, open, .. } = &self.desired;
+        let all = report.conditions.iter();
+        let missing = all.filter(|(_, condition)| MISSING_SERVICES.contains(&condition.code));
+        for id in missing.filter_map(|(instance, _)| state.groups.get(instance?)) {
+            let group = self.groups.get_mut(id);
+            if let Some(group) = group.filter(|it| it.may_give_way(open.get(id), &self.bound)) {
+                group.step = Step::GivingWay;
+            }
+        }
+        let leaving = self.groups.iter().filter(|(_, group)| group.step == Step::GivingWay);
+        leaving.map(|(id, _)| *id).collect()
     }
 
     /// When to call [`handle_timeout`](Self::handle_timeout).
@@ -161,7 +203,7 @@ impl Serving {
             (self.due_groups.clone(), Arc::new(vips.chain(still_owned).copied().collect()))
         };
         let bindings = self.planned(&groups).filter(|binding| {
-            self.groups[&binding.group].wait().is_none() || self.bound.contains(&binding.vip())
+            !self.groups[&binding.group].holds_back() || self.bound.contains(&binding.vip())
         });
         let bindings = bindings.cloned().collect();
         Pass { is_audit, groups, bindings, vips }
@@ -246,13 +288,5 @@ impl Serving {
     fn planned<'a>(&'a self, groups: &'a BTreeSet<GroupId>) -> impl Iterator<Item = &'a Binding> {
         let plans = groups.iter().filter_map(|group| self.desired.open.get(group));
         plans.flat_map(|plan| &plan.bindings)
-    }
-
-    fn end_waits(&mut self, is_over: impl Fn(ServicesWait) -> bool) -> BTreeSet<GroupId> {
-        let groups = self.groups.iter_mut();
-        let ended: BTreeSet<GroupId> =
-            groups.filter_map(|(id, group)| group.end_wait(&is_over).then_some(*id)).collect();
-        self.due_groups.extend(&ended);
-        ended
     }
 }

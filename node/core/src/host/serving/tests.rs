@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use leasehold_dataplane_core::plan::{AddressOp, Bound, diff};
-use leasehold_model::{Epoch, Scope};
+use leasehold_model::{Code, Epoch, Scope};
 use leasehold_node_config::document::parse_toml;
 use leasehold_raft_core::state::State;
 use proptest::prelude::*;
@@ -13,6 +13,7 @@ use crate::lease::member::GroupPlan;
 
 const TTL: Duration = Duration::from_secs(1);
 const GROUP: GroupId = GroupId(1);
+const WEB: &str = "web";
 
 fn vip(number: u16) -> Zoned {
     let [high, low] = number.to_be_bytes();
@@ -27,6 +28,7 @@ struct Bench {
     forwarded: BTreeSet<Zoned>,
     /// These VIPs are not bound, as if another cluster used them.
     withheld: BTreeSet<Zoned>,
+    has_substitute: bool,
 }
 
 impl Bench {
@@ -36,13 +38,21 @@ impl Bench {
                     virtual_ipaddress = [\"198.18.0.1/16\"]\n[[virtual_server]]\n\
                     address = \"198.18.0.1:80\"\nreal_server = [{ address = \"10.0.0.1:80\" }]";
         let config = has_services.then(|| parse_toml("a.toml", text).0.unwrap());
-        let state =
-            Arc::new(State { config: Arc::new(config.unwrap_or_default()), ..State::default() });
+        let config = Arc::new(config.unwrap_or_default());
+        let groups = Arc::new([(WEB.to_owned(), GROUP)].into());
+        let state = Arc::new(State { config, groups, ..State::default() });
         let desired =
             Desired { owned: Arc::new((0..vips).map(vip).collect()), state, ..Desired::default() };
-        let (now, addresses, forwarded, withheld) = Default::default();
-        let mut bench =
-            Self { serving: Serving::new(), desired, now, addresses, forwarded, withheld };
+        let (now, addresses, forwarded, withheld, has_substitute) = Default::default();
+        let mut bench = Self {
+            serving: Serving::new(),
+            desired,
+            now,
+            addresses,
+            forwarded,
+            withheld,
+            has_substitute,
+        };
         bench.publish();
         bench.pass();
         bench
@@ -67,9 +77,9 @@ impl Bench {
             group,
         };
         let bindings = vips.into_iter().map(binding).collect();
-        self.desired
-            .open
-            .insert(group, GroupPlan { epoch: Epoch(epoch), bindings, ..GroupPlan::default() });
+        let (epoch, has_substitute) = (Epoch(epoch), self.has_substitute);
+        let plan = GroupPlan { epoch, bindings, has_substitute, ..GroupPlan::default() };
+        self.desired.open.insert(group, plan);
         self.publish();
     }
 
@@ -83,9 +93,16 @@ impl Bench {
         self.serving.handle_desired(self.desired.clone(), TTL, self.now);
     }
 
-    fn wait(&mut self, time: Duration) -> BTreeSet<GroupId> {
+    fn wait(&mut self, time: Duration) -> BTreeSet<String> {
         self.now = self.now.after(time);
         self.serving.handle_timeout(self.now)
+    }
+
+    /// Whether the group gives way, with `code` in the director's report.
+    fn gives_way(&mut self, code: Option<Code>) -> bool {
+        let mut report = MemberReport::default();
+        code.into_iter().for_each(|code| report.conditions.add(WEB, code, ""));
+        self.serving.give_way(&report).contains(&GROUP)
     }
 
     /// Applies a pass. Returns its requests, and the VIPs that it announces.
@@ -131,15 +148,69 @@ fn a_vip_is_bound_and_announced_once_its_services_are_ready() {
 fn late_services_delay_only_new_vips_and_only_for_a_time() {
     let mut bench = Bench::new(3, true);
     bench.open(GROUP, 5, &[0]);
-    assert_eq!(bench.wait(services_within(TTL)), [GROUP].into());
+    assert_eq!(bench.wait(services_within(TTL)), [WEB.to_owned()].into());
     bench.pass();
     bench.open(GROUP, 5, &[0, 1]);
     assert_eq!(bench.wait(services_within(TTL) / 2), [].into());
     bench.open(GROUP, 5, &[0, 1, 2]);
     bench.pass();
     assert_eq!(bench.bound(), [vip(0)].into());
-    assert_eq!(bench.wait(services_within(TTL) / 2), [GROUP].into());
+    assert_eq!(bench.wait(services_within(TTL) / 2), [WEB.to_owned()].into());
     assert_eq!(bench.pass().1, [vip(1), vip(2)]);
+}
+
+#[test]
+fn missing_services_keep_a_vip_unbound_only_if_another_director_may_serve_it() {
+    for (has_substitute, code) in
+        [true, false].into_iter().flat_map(|it| MISSING_SERVICES.map(|code| (it, code)))
+    {
+        let mut bench = Bench { has_substitute, ..Bench::new(1, true) };
+        bench.open(GROUP, 5, &[0]);
+        assert!(!bench.gives_way(None));
+        match code == Code::BalancingLate {
+            true => drop(bench.wait(services_within(TTL))),
+            false => bench.serving.handle_services_ready(bench.desired.serial),
+        }
+        assert_eq!(bench.gives_way(Some(code)), has_substitute);
+        bench.pass();
+        assert_eq!(bench.bound().is_empty(), has_substitute);
+        assert_eq!(
+            bench.gives_way(None),
+            has_substitute,
+            "an order may be lost, so it is repeated"
+        );
+        bench.close(GROUP);
+        bench.pass();
+        assert_eq!((bench.gives_way(Some(code)), bench.serving.step(GROUP)), (false, None));
+    }
+}
+
+#[test]
+fn a_group_with_a_bound_vip_never_gives_way() {
+    let mut bench = Bench { has_substitute: true, ..Bench::new(2, true) };
+    bench.open(GROUP, 5, &[0]);
+    bench.serving.handle_services_ready(bench.desired.serial);
+    bench.pass();
+    for epoch in [5, 9] {
+        bench.open(GROUP, epoch, &[0, 1]);
+        bench.wait(services_within(TTL));
+        assert!(!bench.gives_way(Some(Code::BalancingLate)));
+        bench.pass();
+        assert_eq!(bench.bound(), [vip(0), vip(1)].into());
+    }
+}
+
+/// The report names late services only once in a long while.
+#[test]
+fn a_delay_that_is_not_reported_is_waited_out_up_to_a_limit() {
+    let mut bench = Bench { has_substitute: true, ..Bench::new(1, true) };
+    bench.open(GROUP, 5, &[0]);
+    for waits in 1..=SLOW_SERVICES_WAITS {
+        bench.wait(services_within(TTL));
+        assert!(!bench.gives_way(None));
+        bench.pass();
+        assert_eq!(bench.bound().is_empty(), waits < SLOW_SERVICES_WAITS);
+    }
 }
 
 /// If a lease is lost and regained between two passes, its addresses stay bound throughout.

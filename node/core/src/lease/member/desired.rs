@@ -33,6 +33,9 @@ pub struct GroupPlan {
     /// The interfaces with a virtual MAC address that `bindings` need.
     pub macvlans: Vec<Macvlan>,
     pub routing: Routing,
+    /// If the services turn out to be missing here, another director may serve them. Decided when the
+    /// lease opens.
+    pub has_substitute: bool,
 }
 
 impl GroupPlan {

@@ -15,6 +15,7 @@ mod pending_releases;
 mod planner;
 mod release;
 mod reports;
+mod substitutes;
 #[cfg(test)]
 mod tests;
 mod voters;
@@ -42,6 +43,7 @@ pub use desired::{
     synced_groups, yields,
 };
 pub use handover::Handover;
+pub(crate) use substitutes::MISSING_SERVICES;
 
 /// A fence slot that never opens, for addresses that this node must not serve yet.
 pub const CLOSED: GroupId = GroupId(0);
@@ -407,7 +409,7 @@ impl Member {
                 HolderCommand::OpenUntil { group, epoch, deadline, first } => {
                     rebind |= first;
                     if first {
-                        self.planner.handle_open_or_close(group);
+                        self.planner.handle_open(group, self.has_substitute(group, now));
                         // This report tells the leader that the move is complete.
                         self.delivery.request();
                     }
@@ -422,7 +424,7 @@ impl Member {
                 }
                 HolderCommand::Close { group, why, .. } => {
                     rebind = true;
-                    self.planner.handle_open_or_close(group);
+                    self.planner.handle_close(group);
                     let lease = self.open.remove(&group);
                     if let Some(lease) = lease
                         && why == Closed::Surrendered

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use leasehold_dataplane_core::plan::{Macvlan, Routing};
-use leasehold_model::{Epoch, GroupId, NodeId, SharedMap};
+use leasehold_model::{Epoch, GroupId, NodeId, SharedMap, Unit};
 use leasehold_raft_core::state::{Claims, RetiringVips, State};
 
 use super::{GroupPlan, OpenLeases, Settings, bindings, yields};
@@ -19,6 +19,8 @@ pub(super) struct Planner {
     plans: SharedMap<GroupId, GroupPlan>,
     /// The groups whose entries in `plans` must be recomputed.
     outdated: BTreeSet<GroupId>,
+    /// The open groups that [have a substitute](GroupPlan::has_substitute).
+    with_substitute: BTreeSet<GroupId>,
 }
 
 impl Planner {
@@ -46,8 +48,18 @@ impl Planner {
         self.state.retiring_elsewhere(node).and_claims(self.closed.clone())
     }
 
-    pub(super) fn handle_open_or_close(&mut self, group: GroupId) {
+    pub(super) fn handle_open(&mut self, group: GroupId, has_substitute: bool) {
+        self.handle_close(group);
+        self.with_substitute.extend(has_substitute.then_some(group));
+    }
+
+    pub(super) fn handle_close(&mut self, group: GroupId) {
         self.outdated.insert(group);
+        self.with_substitute.remove(&group);
+    }
+
+    pub(super) fn unit(&self, group: GroupId) -> Option<Unit<'_>> {
+        self.index.unit(group)
     }
 
     /// The plan of each lease that is `open`, and that the state grants to this node.
@@ -76,7 +88,8 @@ impl Planner {
         director: &str,
         elsewhere: &RetiringVips,
     ) -> GroupPlan {
-        let mut plan = GroupPlan { epoch, ..GroupPlan::default() };
+        let has_substitute = self.with_substitute.contains(&group);
+        let mut plan = GroupPlan { epoch, has_substitute, ..GroupPlan::default() };
         for instance in self.index.instances(group) {
             let macvlan = Macvlan::of(instance, director);
             let vips = instance.vips().filter(|vip| !elsewhere.blocks(instance, vip));
@@ -141,7 +154,7 @@ mod tests {
                     state.apply(state.applied + 1, &Entry { at_unix_ms: 0, command });
                     planner.handle_state(Arc::new(state.clone()));
                 } else {
-                    planner.handle_open_or_close(group);
+                    planner.handle_open(group, false);
                 }
                 let plans = planner.plans(&own, &open).iter();
                 let planned = plans.map(|(group, plan)| {

@@ -324,3 +324,28 @@ fn a_group_that_is_left_to_keepalived_is_fenced_once_it_is_taken_or_granted() {
         assert!(commands.starts_with("fence:1 bind:0"), "{commands}");
     }
 }
+
+#[test]
+fn only_a_director_that_could_take_over_from_an_unreported_fault_is_a_substitute() {
+    let has_substitute = |change: &dyn Fn(&mut leasehold_raft_core::state::Member), code| {
+        let mut bench = Bench::holding(Fencing::Program);
+        assert!(!bench.member.has_substitute(GROUP, bench.now), "it is alone");
+        let mut other = bench.state.members[&NODE].clone();
+        change(&mut other);
+        let mut state = bench.state.clone();
+        state.members.insert(VOTER, other);
+        state.applied += 1;
+        bench.member.handle_applied(Arc::new(state), bench.now);
+        let mut report = MemberReport::default();
+        report.conditions.add(bench.state.groups.keys().next().unwrap(), code, "");
+        bench.member.handle_report(report, bench.now);
+        bench.member.has_substitute(GROUP, bench.now)
+    };
+    let harmless = leasehold_model::Code::NotifyKilled;
+    assert!(has_substitute(&|_| {}, harmless));
+    assert!(!has_substitute(&|other| other.drained = true, harmless));
+    assert!(!has_substitute(&|other| other.role = leasehold_model::Role::Witness, harmless));
+    for known in MISSING_SERVICES {
+        assert!(!has_substitute(&|_| {}, known), "the leader knew of {known:?}");
+    }
+}

@@ -92,7 +92,7 @@ pub enum Fact {
     BarredFallback(BarredInstances),
     /// From [`RefusedRoutes`].
     RefusedRoutes(Reasons),
-    /// These instances were bound before their services were programmed. The next
+    /// The services of these held instances are not programmed in time. The next
     /// [`Services`](Self::Services) ends that.
     ServicesLate(BTreeSet<String>),
     /// The held instances with a NAT service whose connections get no replies.

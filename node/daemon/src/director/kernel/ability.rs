@@ -79,7 +79,7 @@ impl KernelThread {
         self.surrender(groups);
     }
 
-    fn surrender(&self, groups: BTreeSet<GroupId>) {
+    pub(super) fn surrender(&self, groups: BTreeSet<GroupId>) {
         for group in groups {
             self.order(Order::Surrender(group, Cause::Unserviceable));
         }

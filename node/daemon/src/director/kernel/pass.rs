@@ -21,17 +21,17 @@ impl KernelThread {
         self.serving.handle_services_ready(*self.inputs.services_ready.borrow_and_update());
         self.serving.handle_desired(desired, self.inputs.timing.ttl, now);
         let late = self.serving.handle_timeout(now);
-        if late.is_empty() {
-            return;
+        if !late.is_empty() {
+            tracing::error!("timed out waiting for virtual servers to be programmed");
+            self.inputs.report.send(Fact::ServicesLate(late));
         }
-        tracing::error!(
-            "timed out waiting for virtual servers to be programmed, so their VIPs are bound \
-             without them"
-        );
-        // The report lets the instances move to a healthier director.
-        let late =
-            self.serving.desired().state.groups.iter().filter(|(_, group)| late.contains(group));
-        self.inputs.report.send(Fact::ServicesLate(late.map(|(name, _)| name.clone()).collect()));
+        let leaving = self.serving.give_way(&self.inputs.report.borrow());
+        if !leaving.is_empty() {
+            tracing::warn!(
+                "virtual servers are missing, so their VIPs are left to another director"
+            );
+            self.surrender(leaving);
+        }
     }
 
     /// Without the fence, and beside another program, only the kernel knows who answers.

@@ -142,7 +142,12 @@ impl Services {
             self.needs_pass = false;
         }
         wait_for_connections(desired, &before.0);
+        // By the report, the kernel thread decides whether to leave new VIPs to another director.
+        if is_full && servers.impaired().next().is_some() {
+            self.report_impaired(desired);
+        }
         self.inputs.services_ready.send_replace(desired.serial);
+        let servers = &mut self.inputs.servers;
         servers.redirect_syns();
         if is_periodic {
             servers.put_rules(desired, true);
