@@ -15,7 +15,7 @@ use leasehold_dataplane::{Balancer, DesiredServices, Failures};
 use leasehold_lab::{Host, Lan, until};
 use leasehold_model::{
     Config, Dataplane, Forward, GroupId, Instance, Overrides, Persistence, PortRange, Protocol,
-    RealServer, Scheduler, Scope, Service, Vip, VirtualServer,
+    RealServer, Scheduler, Scope, Service, SourceNat, Vip, VirtualServer,
 };
 use nix::sched::{CloneFlags, unshare};
 
@@ -115,19 +115,58 @@ fn nft(arguments: &[&str]) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
+/// The rules for every form of source NAT, and for `count` more services with ten servers each.
+fn source_nat_table(name: &str, count: u16) -> String {
+    let real = Vec::from_iter((1..=10).map(|nth| format!("10.1.0.{nth}:80")));
+    let real = Vec::from_iter(real.iter().map(|address| (address.as_str(), 1)));
+    let more =
+        (1000..1003 + count).map(|port| server(&format!("10.0.0.1:{port}"), Protocol::Tcp, &real));
+    let with_form = |(mut server, nth): (VirtualServer, u8)| {
+        let list = match server.real_servers[0].address.is_ipv4() {
+            true => vec![[10, 0, 0, 1].into(), [10, 0, 1, nth].into()],
+            false => vec![[0xfd00, 0, 0, 0, 0, 0, 0, nth.into()].into()],
+        };
+        let forms = [SourceNat::Masquerade, SourceNat::OwnVip, SourceNat::Vips(list)];
+        server.source_nat = forms[usize::from(nth % 3)].clone();
+        server
+    };
+    let mut servers =
+        Vec::from_iter(all().into_iter().chain(more).zip((0..=254).cycle()).map(with_form));
+    servers[1].real_servers[0].source_nat = true;
+    servers[1].extra_ports = vec![PortRange { first: 100, last: 200 }];
+    servers[2].source_nat = SourceNat::Off;
+    let config = Config { virtual_servers: servers.into(), ..Config::default() };
+    format!("table inet {name} {{\n{}}}\n", PacketRules::of(&config).chains())
+}
+
+fn load(text: &str) {
+    let mut child =
+        Command::new("nft").args(["-f", "-"]).stdin(Stdio::piped()).spawn().expect("nft");
+    child.stdin.take().expect("its input").write_all(text.as_bytes()).expect("the rules");
+    assert!(child.wait().expect("nft").success(), "{text}");
+}
+
 #[test]
 fn more_services_need_no_more_rules_for_source_nat() {
     unshare(CloneFlags::CLONE_NEWNET).expect("root");
-    let rules = [0, 500].map(|count| {
-        let more = (1000..1000 + count)
-            .map(|port| server(&format!("10.0.0.1:{port}"), Protocol::Tcp, &[("10.1.0.1:80", 1)]));
-        let servers =
-            more.chain(all()).map(|server| VirtualServer { source_nat: true.into(), ..server });
-        let config = Config { virtual_servers: servers.collect(), ..Config::default() };
-        nft(&[&format!("table inet t{count} {{\n{}}}", PacketRules::of(&config).chains())]);
-        nft(&[&format!("list table inet t{count}")]).matches("masquerade").count()
+    let rules = [0, 3000].map(|count| {
+        load(&source_nat_table(&format!("t{count}"), count));
+        nft(&["--handle", &format!("list chain inet t{count} source-nat")])
+            .matches("# handle")
+            .count()
     });
-    assert_eq!(rules, [6, 6]);
+    assert_eq!(rules[0], rules[1]);
+}
+
+#[test]
+fn a_saved_listing_of_the_rules_for_source_nat_loads_again() {
+    unshare(CloneFlags::CLONE_NEWNET).expect("root");
+    load(&source_nat_table("t", 0));
+    let saved = nft(&["list ruleset"]);
+    load(&format!("flush ruleset\n{saved}"));
+    assert_eq!(nft(&["list ruleset"]), saved);
+    load(&format!("flush ruleset\n{}", source_nat_table("t", 9).replace("10.0.1.", "10.0.2.")));
+    load(&saved);
 }
 
 #[test]

@@ -30,6 +30,7 @@ mod refusal;
 mod report_format;
 mod rest;
 mod route;
+mod scheduler;
 mod secret;
 mod service_match;
 mod shared_map;
@@ -71,6 +72,7 @@ pub use port_set::{PortRange, PortSet};
 pub use refusal::RefusalCode;
 pub use rest::Rest;
 pub use route::{Network, Route, RouteKind, Rule};
+pub use scheduler::{Scheduler, SchedulerFlags};
 pub use secret::SecretUrl;
 pub use service_match::{ServiceMatch, VipIndex};
 pub use shared_map::SharedMap;
@@ -84,9 +86,9 @@ pub use track::{
 pub use tracked_item::{ItemKind, ItemResult, TrackedItem};
 pub use verdict::HealthVerdict;
 pub use virtual_server::{
-    Damping, Family, Forward, Fwmark, GroupEntry, Persistence, Protocol, RealServer, Scheduler,
-    SchedulerFlags, Script, ServerKey, Service, SorryServer, Tunnel, TunnelChecksum, TunnelKind,
-    VirtualServer, VirtualServerGroup,
+    Damping, Family, Forward, Fwmark, GroupEntry, Persistence, Protocol, RealServer, Script,
+    ServerKey, Service, SorryServer, Tunnel, TunnelChecksum, TunnelKind, VirtualServer,
+    VirtualServerGroup,
 };
 pub use vrrp::{Adverts, ForeignMaster, Garp, OWNER, Vmac, VrrpVersion};
 pub use zoned::{Zoned, zone_of};

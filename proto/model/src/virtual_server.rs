@@ -10,6 +10,7 @@ use crate::config::is_default;
 use crate::end_connections::EndConnections;
 use crate::pool_check::PoolCheck;
 use crate::port_set::PortRange;
+use crate::scheduler::{Scheduler, SchedulerFlags};
 use crate::sorted::Keyed;
 use crate::source_nat::SourceNat;
 
@@ -161,36 +162,6 @@ pub enum Protocol {
     Sctp,
 }
 
-/// The schedulers of Linux 6 (`net/netfilter/ipvs/ip_vs_*.c`).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Scheduler {
-    Rr,
-    Wrr,
-    Lc,
-    #[default]
-    Wlc,
-    Lblc,
-    Lblcr,
-    Sh,
-    Mh,
-    Dh,
-    Fo,
-    Ovf,
-    Sed,
-    Nq,
-    Twos,
-}
-
-/// Scheduler-specific flags. For `sh` and `mh`, flag 1 is `fallback` and flag 2 is `port`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct SchedulerFlags {
-    pub flag_1: bool,
-    pub flag_2: bool,
-    pub flag_3: bool,
-}
-
 /// The forwarding method.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
@@ -311,52 +282,6 @@ pub struct RealServer {
 // The history can hold hundreds of thousands of servers, so large and rare settings are boxed.
 const _: () = assert!(size_of::<RealServer>() <= 128 && size_of::<VirtualServer>() <= 344);
 
-impl Scheduler {
-    pub const ALL: [Self; 14] = [
-        Self::Rr,
-        Self::Wrr,
-        Self::Lc,
-        Self::Wlc,
-        Self::Lblc,
-        Self::Lblcr,
-        Self::Sh,
-        Self::Mh,
-        Self::Dh,
-        Self::Fo,
-        Self::Ovf,
-        Self::Sed,
-        Self::Nq,
-        Self::Twos,
-    ];
-
-    /// Whether the scheduler treats all weights above 0 alike.
-    #[must_use]
-    pub fn ignores_weights(self) -> bool {
-        matches!(self, Self::Rr | Self::Lc | Self::Dh)
-    }
-
-    /// The scheduler's name in the kernel.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Rr => "rr",
-            Self::Wrr => "wrr",
-            Self::Lc => "lc",
-            Self::Wlc => "wlc",
-            Self::Lblc => "lblc",
-            Self::Lblcr => "lblcr",
-            Self::Sh => "sh",
-            Self::Mh => "mh",
-            Self::Dh => "dh",
-            Self::Fo => "fo",
-            Self::Ovf => "ovf",
-            Self::Sed => "sed",
-            Self::Nq => "nq",
-            Self::Twos => "twos",
-        }
-    }
-}
-
 impl Protocol {
     pub const ALL: [Self; 3] = [Self::Tcp, Self::Udp, Self::Sctp];
 
@@ -380,13 +305,6 @@ impl Family {
     #[must_use]
     pub fn longest_prefix(self) -> u8 {
         if self == Self::Inet { 32 } else { 128 }
-    }
-}
-
-impl SchedulerFlags {
-    #[must_use]
-    pub fn is_none(&self) -> bool {
-        *self == Self::default()
     }
 }
 

@@ -19,4 +19,5 @@ mod realserver;
 mod returning_director;
 mod server_notifications;
 mod shortage;
+mod source_vip;
 mod without_vip;

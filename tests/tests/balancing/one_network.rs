@@ -29,7 +29,7 @@ virtual_ipaddress_excluded = ["fd00::100/64"]
 "#;
 
 /// Replies `HOST PORT CLIENT` over TCP and UDP, until the test's process ends.
-fn serve(host: &Host, port: u16) -> Result<()> {
+pub(crate) fn serve(host: &Host, port: u16) -> Result<()> {
     let bind = || {
         (TcpListener::bind(("::", port)).expect("TCP"), UdpSocket::bind(("::", port)).expect("UDP"))
     };
@@ -217,12 +217,22 @@ fn through_a_failover_with_nftables() -> Result<()> {
     site.assert_repair_and_cleanup(holder)
 }
 
-fn with_ipvs_and_nftables(test: impl FnOnce() -> Result<()>) -> Result<()> {
+pub(crate) fn with_ipvs_and_nftables(test: impl FnOnce() -> Result<()>) -> Result<()> {
     with_module_in(Kernel::Emulated, "ip_vs", || {
         // Loading these on demand takes the emulator longer than the daemon waits for `nft`.
         Host::new("loader")?.run(
             "modprobe",
-            &["--all", "nft_ct", "nft_masq", "nft_chain_nat", "ip_vs_rr", "ip_vs_wlc"],
+            &[
+                "--all",
+                "nft_ct",
+                "nft_masq",
+                "nft_nat",
+                "nft_numgen",
+                "nft_fib_inet",
+                "nft_chain_nat",
+                "ip_vs_rr",
+                "ip_vs_wlc",
+            ],
         )?;
         test()
     })

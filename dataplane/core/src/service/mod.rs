@@ -16,6 +16,7 @@ mod port_lookups;
 mod refusals;
 mod removals;
 mod replies;
+mod source_nat;
 mod sync;
 mod takeovers;
 

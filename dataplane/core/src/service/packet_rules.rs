@@ -4,19 +4,18 @@
 //! They depend on neither leases nor health, and are harmless without a service. So every director has
 //! them all the time, and a takeover does not wait for `nft`.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::collections::BTreeSet;
 
-use leasehold_model::{Config, Family, Forward, PortSet, ServiceMatch, VirtualServer};
+use leasehold_model::{Config, Forward, PortSet, ServiceMatch, VirtualServer};
 
-use super::nft::{header, set};
-use super::port_lookups::PortLookups;
+use super::nft::set;
+use super::port_lookups::{PortLookups, ports_of};
+use super::source_nat::SourceRules;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PacketRules {
     marks: Vec<(PortSet, u32)>,
-    /// By what a rule looks up: the elements of its set. Services share these rules.
-    source_nat: BTreeMap<String, BTreeSet<String>>,
+    source_nat: SourceRules,
     source_nat_instances: BTreeSet<String>,
     /// The instances that have lost their source NAT, but whose removed real servers may still drain.
     draining_instances: BTreeSet<String>,
@@ -30,25 +29,20 @@ impl PacketRules {
     #[must_use]
     pub fn of(config: &Config) -> Self {
         let mut rules = Self::default();
-        let mut vips = None;
-        for server in &config.virtual_servers {
-            let targets = source_nat_targets(server);
-            if targets.is_empty() && !server.has_port_set() {
-                continue;
-            }
+        let needs_rules =
+            |server: &&VirtualServer| server.has_source_nat() || server.has_port_set();
+        let mut servers = config.virtual_servers.iter().filter(needs_rules).peekable();
+        if servers.peek().is_none() {
+            return rules;
+        }
+        let vips = config.vip_index();
+        rules.source_nat = SourceRules::of(config, &vips);
+        for server in servers {
             rules.marks.extend(server.port_set().zip(server.port_set_mark()));
-            for (at, instance) in vips.get_or_insert_with(|| config.vip_index()).of_server(server) {
-                rules.instances.extend(instance.map(str::to_owned));
-                let Some(first) = targets.first() else { continue };
-                rules.source_nat_instances.extend(instance.map(str::to_owned));
-                let ip = header(Family::of(*first));
-                for (key, value) in connection_matches(server, at) {
-                    let elements = targets.iter().map(|target| format!("{value} . {target}"));
-                    rules
-                        .source_nat
-                        .entry(format!("{key} . {ip} daddr"))
-                        .or_default()
-                        .extend(elements);
+            for instance in vips.of_server(server).into_iter().filter_map(|(_, name)| name) {
+                rules.instances.insert(instance.to_owned());
+                if server.has_source_nat() {
+                    rules.source_nat_instances.insert(instance.to_owned());
                 }
             }
         }
@@ -119,8 +113,8 @@ impl PacketRules {
             text += &chain("clear-mark", "filter hook output priority -97", &[clear]);
         }
         if !self.source_nat.is_empty() || !self.draining_instances.is_empty() {
-            let rule = |(key, elements)| format!("{key} {} masquerade", set(elements));
-            let mut rules: Vec<_> = self.source_nat.iter().map(rule).collect();
+            let (sets, mut rules) = self.source_nat.text();
+            text += &sets;
             if rules.is_empty() {
                 // The kernel translates open connections only while some rule needs conntrack.
                 rules.push("ct status snat accept".to_owned());
@@ -142,48 +136,6 @@ fn is_direct(server: &VirtualServer) -> bool {
     let mut kinds = real.chain(server.sorry_server.iter().map(|sorry| sorry.lb_kind));
     !server.real_servers.is_empty()
         && kinds.all(|kind| kind.unwrap_or(server.lb_kind) != Forward::Nat)
-}
-
-fn ports_of(server: &VirtualServer, address: IpAddr, port: u16) -> PortSet {
-    server.port_set().unwrap_or_else(|| PortSet::of_service(server.protocol, address, port))
-}
-
-fn source_nat_targets(server: &VirtualServer) -> BTreeSet<IpAddr> {
-    let real =
-        server.real_servers.iter().filter(|real| server.source_nat.is_on() || real.source_nat);
-    let sorry = if server.source_nat.is_on() { server.sorry_server.as_ref() } else { None };
-    real.map(|real| (real.address, real.lb_kind))
-        .chain(sorry.map(|sorry| (sorry.address, sorry.lb_kind)))
-        .filter(|(_, kind)| kind.unwrap_or(server.lb_kind) == Forward::Nat)
-        .map(|(address, _)| address.ip())
-        .collect()
-}
-
-/// The expressions that match a service's packets after their destination was translated, each with
-/// its value. Only a range of ports needs an expression of its own.
-fn connection_matches(server: &VirtualServer, at: ServiceMatch) -> Vec<(String, String)> {
-    let PortSet { address, protocols, ports } = match at {
-        ServiceMatch::Fwmark { mark, .. } => {
-            return vec![("meta mark".to_owned(), mark.to_string())];
-        }
-        ServiceMatch::Address { address, port } => ports_of(server, address, port),
-    };
-    let vip = format!("ct original {} daddr", header(Family::of(address)));
-    let mut matches = Vec::new();
-    // `nft` knows the type of `proto-dst` only after a single protocol.
-    for protocol in protocols.iter().map(|protocol| format!("meta l4proto {}", protocol.name())) {
-        matches.extend(ports.iter().map(|range| {
-            if range.first == range.last {
-                (
-                    format!("{protocol} {vip} . ct original proto-dst"),
-                    format!("{address} . {range}"),
-                )
-            } else {
-                (format!("{protocol} ct original proto-dst {range} {vip}"), address.to_string())
-            }
-        }));
-    }
-    matches
 }
 
 #[cfg(test)]

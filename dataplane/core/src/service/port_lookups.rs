@@ -4,8 +4,9 @@
 //! a rule of its own: maps with ranges in a concatenation need a newer kernel, and are slow to load.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
-use leasehold_model::{Family, PortRange, PortSet};
+use leasehold_model::{Family, PortRange, PortSet, VirtualServer};
 
 use super::nft::{header, set};
 
@@ -19,6 +20,11 @@ enum Ports {
     Range(PortRange),
     Single,
     All,
+}
+
+/// The packets of the service that `server` has at this address and port.
+pub(super) fn ports_of(server: &VirtualServer, address: IpAddr, port: u16) -> PortSet {
+    server.port_set().unwrap_or_else(|| PortSet::of_service(server.protocol, address, port))
 }
 
 impl PortLookups {

@@ -12,6 +12,7 @@ pub mod notify;
 pub mod other_clusters;
 pub mod sent_probes;
 pub mod serving;
+pub mod source_vips;
 pub mod tickles;
 pub mod tracking;
 pub mod yielding;

@@ -20,6 +20,7 @@ use leasehold_node_core::lease::report::{Fact, Machine, ReportWriter, obstacles}
 use leasehold_raft::state::State;
 use tokio::task::spawn_blocking;
 
+use super::holding::Holding;
 use super::{cloud, connectivity, health, services, tracking};
 use crate::member::client_probes::{self, Client};
 
@@ -33,12 +34,13 @@ pub(crate) struct Current {
     pub(crate) report: MemberReport,
     pub(crate) tracked: Facts,
     pub(crate) health: Health,
+    pub(crate) holding: Holding,
     pub(crate) sources: Sources,
     pub(crate) pace: Pace,
 }
 
 pub(crate) async fn run(current: Current, after: &Config) -> anyhow::Result<Findings> {
-    let Current { name, state, report, mut tracked, health, sources, pace } = current;
+    let Current { name, state, report, mut tracked, health, holding, sources, pace } = current;
     let before = &*state.config;
     let addresses = Addresses::open()?;
     let links = links::list(addresses.handle()).await?;
@@ -46,8 +48,9 @@ pub(crate) async fn run(current: Current, after: &Config) -> anyhow::Result<Find
     // File checks of real servers need these numbers.
     tracking::preflight::read_files(before, after, &name, &mut tracked).await;
     let numbers = Arc::new(tracked.files.clone());
-    let mut found = Findings { report, ..Findings::default() };
-    let (tracked, pools, unprogrammable, network, added, clouds, client_checks) = tokio::join!(
+    let from_vips = health::source_vips::preflight(&state, after, &report, &holding, &sources);
+    let mut found = Findings { report: report.clone(), ..Findings::default() };
+    let (tracked, pools, unprogrammable, network, added, clouds, client_checks, from_vips) = tokio::join!(
         tracking::preflight::probe(before, after, &name, tracked, &sources),
         health::preflight::probe(&state, after, &health, &numbers, &sources),
         services::preflight::probe(before, after),
@@ -59,8 +62,10 @@ pub(crate) async fn run(current: Current, after: &Config) -> anyhow::Result<Find
             after,
             Client { addresses: &addresses, sources: &sources }
         ),
+        from_vips,
     );
     network?;
+    found.unreachable_from_vip = from_vips;
     let added = added?;
     found.answered_vips = added.answered;
     found.warnings.extend(added.warnings);

@@ -175,6 +175,8 @@ fn directors_that_fell_back_to_nftables_under_firewalld_must_choose_it_first() -
     site.desk.run("systemctl start nginx");
     let service = example("start/getting-started.md", "toml", "[[virtual_server]]");
     let holder = site.host("ds1");
+    // The old release knows no other form of source NAT.
+    let service = service.replace("\"vip\"", "true");
     holder.append("/etc/leasehold/cluster.toml", &service.replace(".11:", ".50:"));
     holder.run("leasehold reload");
     holder.install_spare("firewalld");

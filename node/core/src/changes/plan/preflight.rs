@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::moves::{Holders, holders, predicted_moves};
 use super::transition::{Fate, Served, Transition, instances_of};
 use super::{Plan, changes};
+use crate::host::source_vips::{self, SourcePath};
 use crate::host::tracking::predict_report;
 use crate::placement::Director;
 
@@ -39,6 +40,8 @@ pub struct Findings {
     pub cloud_owners: BTreeMap<String, Option<String>>,
     /// The added VIPs for which other machines answer, each with their MAC addresses.
     pub answered_vips: BTreeMap<IpAddr, BTreeSet<String>>,
+    /// The added paths on which a real server answers this holder, but not its VIP.
+    pub unreachable_from_vip: BTreeSet<SourcePath>,
     pub warnings: BTreeSet<String>,
 }
 
@@ -121,6 +124,7 @@ impl Transition<'_> {
         judgement.outages.extend(served.keys().filter_map(|name| failed_client_check(all, name)));
         judgement.outages.extend(taken_from_strangers(all));
         judgement.outages.extend(taken_from_neighbours(all));
+        judgement.outages.extend(unreachable_from_vip(all));
         judgement
             .outages
             .extend(all.iter().filter_map(|(node, found)| self.isolation(*node, found)));
@@ -299,6 +303,15 @@ fn taken_from_strangers(all: &AllFindings) -> BTreeSet<String> {
         Some(format!("{address} would be taken from {owner}, which is not known to be a director"))
     };
     owners().filter_map(line).collect()
+}
+
+/// A director will be masqueraded, which the holder can't know before the change.
+fn unreachable_from_vip(all: &AllFindings) -> Option<String> {
+    let is_director =
+        |to: IpAddr| all.values().any(|found| found.report.own_addresses.contains(&to));
+    let paths = all.values().flat_map(|found| &found.unreachable_from_vip);
+    let what = source_vips::describe(paths.copied().filter(|path| !is_director(path.server.ip())))?;
+    Some(format!("{what} ({})", Code::VipCannotReachServer.remedy()))
 }
 
 fn taken_from_neighbours(all: &AllFindings) -> Vec<String> {

@@ -197,3 +197,16 @@ fn only_a_weight_that_costs_no_quorum_has_nothing_to_try() {
         assert_eq!(super::needs_preflight(&read(before), &after), is_needed, "{to}");
     }
 }
+
+#[test]
+fn a_server_that_does_not_answer_the_vip_is_an_outage_unless_it_is_a_director() {
+    let server: std::net::SocketAddr = "10.0.0.9:80".parse().unwrap();
+    let path = crate::host::source_vips::SourcePath { vip: [192, 0, 2, 1].into(), server };
+    let holder = Findings { unreachable_from_vip: [path].into(), ..passing() };
+    let mut standby = passing();
+    let lost = outages(&TwoDirectors::new(), WEB, &[(1, &holder), (2, &standby)]);
+    assert!(lost[0].starts_with("real server 10.0.0.9:80 answers"), "{lost:?}");
+    assert!(lost[0].contains(Code::VipCannotReachServer.remedy()), "{lost:?}");
+    standby.report.own_addresses.insert(server.ip());
+    assert!(outages(&TwoDirectors::new(), WEB, &[(1, &holder), (2, &standby)]).is_empty());
+}

@@ -142,6 +142,7 @@ impl Daemon {
             file: self.cluster_file.clone(),
             writers: Arc::default(),
             tracked: self.channels.tracked.reader(),
+            holding: self.channels.holding(),
             sources: dialer.sources.clone(),
             pace: self.pace.clone(),
         };

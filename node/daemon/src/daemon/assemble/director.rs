@@ -7,7 +7,7 @@ use leasehold_node_core::host::tickles::ByVip;
 use tokio::sync::mpsc;
 
 use super::Daemon;
-use crate::director::health::summary;
+use crate::director::health::{source_vips, summary};
 use crate::director::services::VirtualServers;
 use crate::director::tickles::balanced::{self, FromServices};
 use crate::director::tickles::exchange::ReceivedLists;
@@ -243,10 +243,18 @@ impl Daemon {
             check_results: channels.check_results.clone(),
             server_changes,
         };
-        let both = async move || {
-            tokio::join!(health::run(inputs), summary::run(summary));
+        let source_vips = source_vips::Inputs {
+            state: self.state.clone(),
+            health: channels.health.reader(),
+            holding: channels.holding(),
+            own_report: self.own_report.clone(),
+            sources: self.dialer.sources.clone(),
+            report: self.report.clone(),
         };
-        thread::spawn("health", both).map(drop)
+        let all = async move || {
+            tokio::join!(health::run(inputs), summary::run(summary), source_vips::run(source_vips));
+        };
+        thread::spawn("health", all).map(drop)
     }
 
     /// Starts the handover and services threads. Returns the services thread, which programs IPVS.

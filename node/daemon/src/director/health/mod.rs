@@ -11,6 +11,7 @@ mod method;
 mod misc;
 pub(crate) mod preflight;
 mod scheduler;
+pub(crate) mod source_vips;
 pub(crate) mod summary;
 #[cfg(test)]
 mod tests;

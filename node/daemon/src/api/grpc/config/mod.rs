@@ -30,6 +30,7 @@ use tokio::sync::RwLock;
 use crate::api::peers::Peers;
 use crate::api::status::view::View;
 use crate::api::timing::ClusterTiming;
+use crate::director::holding::Holding;
 use file::LocalFile;
 
 /// Reads and changes the configuration, for calls and for the tasks that apply the cluster file.
@@ -43,8 +44,9 @@ pub(crate) struct ConfigService {
     pub(crate) file: Option<Arc<LocalFile>>,
     /// The lock that each configuration change takes; see `commit.rs`.
     pub(crate) writers: Arc<RwLock<()>>,
-    /// For a preflight: the results of the running checks, and the source addresses for new checks.
+    /// For a preflight: the results of the running checks, the leases, and the source addresses.
     pub(crate) tracked: tokio::sync::watch::Receiver<Facts>,
+    pub(crate) holding: Holding,
     pub(crate) sources: Sources,
     pub(crate) pace: Pace,
 }

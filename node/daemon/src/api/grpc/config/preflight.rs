@@ -152,6 +152,7 @@ impl ConfigService {
             report: self.view.own_report.borrow().clone(),
             tracked: self.tracked.borrow().clone(),
             health: self.view.health.borrow().clone(),
+            holding: self.holding.clone(),
             sources: self.sources.clone(),
             pace: self.pace.clone(),
         }
