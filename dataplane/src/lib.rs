@@ -24,7 +24,7 @@ mod error;
 
 pub use balancer::{
     Balancer, BalancerError, DesiredServices, Failures, IpvsSysctl, Owned, PassResult,
-    RefusalTable, RuleTable, ServiceRecord, clear, probe_services,
+    ServiceRecord, clear, probe_services,
 };
 pub use connections::swallowed_syns::SwallowedSyns;
 pub use error::DataplaneError;

@@ -5,6 +5,7 @@ pub mod cloud;
 pub mod emulator;
 mod folder;
 pub mod http;
+mod nftables;
 mod outage;
 pub mod recipes;
 mod sample;
@@ -18,6 +19,7 @@ use leasehold_lab::{Result, find_binary};
 use serde_json::Value;
 
 pub use folder::{Folder, next};
+pub use nftables::{with_ipvs_and_nftables, wrap_nft};
 pub use outage::{assert_outages_below, longest_outage, proven_ms, wait_for_recorded_outage};
 pub use sample::Sample;
 pub use wait::eventually;

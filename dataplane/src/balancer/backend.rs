@@ -10,11 +10,11 @@ use leasehold_model::{BootNanos, Dataplane};
 use crate::balancer::expiry;
 use crate::balancer::ipvs::Ipvs;
 use crate::balancer::ipvs_sysctl::IpvsSysctl;
-use crate::balancer::nftables::{NftError, Nftables};
+use crate::balancer::nftables::Nftables;
 use crate::balancer::pass::{DesiredServices, Failures, PassResult};
-use crate::balancer::refusal_table::RefusalTable;
-use crate::balancer::rule_table::RuleTable;
 use crate::balancer::service_record::{Owned, ServiceRecord};
+use crate::balancer::tables::{self, NftError};
+use crate::host::firewall::has_conntrack;
 use crate::host::ipvs_module;
 
 /// Why services can't be programmed.
@@ -34,7 +34,7 @@ pub enum BalancerError {
 #[derive(Debug)]
 pub enum Balancer {
     Ipvs(Ipvs),
-    Nftables(Nftables),
+    Nftables(Box<Nftables>),
 }
 
 /// Removes the services and the sync daemon that a dead daemon listed in its [`ServiceRecord`].
@@ -55,7 +55,6 @@ pub fn clear(record: &Path) -> Result<(), BalancerError> {
         Err(kernel::Error::NoIpvs) => (Failures::new(), None),
         Err(error) => return Err(error.into()),
     };
-    clear_nftables();
     for (key, why) in &left {
         tracing::warn!("cannot remove service {key}: {why}");
     }
@@ -64,8 +63,7 @@ pub fn clear(record: &Path) -> Result<(), BalancerError> {
     }
     IpvsSysctl::restore(&[], &mut record);
     crate::balancer::sync_pace::reconcile(false, &mut record);
-    RuleTable::clear(&mut record);
-    RefusalTable::default().clear(&mut record);
+    clear_tables(&mut record);
     let noted = record.write(left.into_keys().collect());
     let noted = noted.and_then(|()| record.note(Owned::SyncDaemon, unstopped.is_some()));
     if let Err(error) = noted {
@@ -74,23 +72,20 @@ pub fn clear(record: &Path) -> Result<(), BalancerError> {
     Ok(())
 }
 
-/// Removes our nftables table. A failure is only logged: IPVS works regardless.
-fn clear_nftables() {
-    // A director's first takeover waits for this, and starting `nft` can take a second.
-    if !crate::host::firewall::has_stateful_table(crate::balancer::nftables::TABLE) {
-        return;
+/// Removes our nftables tables. The `record` does not know those from a saved ruleset, but they need
+/// conntrack. Without either, the kernel need not load nftables just to answer.
+pub fn clear_tables(record: &mut ServiceRecord) {
+    if record.has(Owned::Tables) || has_conntrack() {
+        tables::delete_all();
     }
-    let cleared = match Nftables::open() {
-        Ok(mut nftables) => nftables.clear(),
-        // Without `nft` or kernel support, we never created a table.
-        Err(NftError::Missing | NftError::Refused(_)) => Ok(()),
-        Err(error) => Err(error),
-    };
-    if let Err(error) = cleared {
-        tracing::warn!(
-            %error,
-            "cannot remove the nftables table; run `nft delete table inet leasehold`"
-        );
+    if record.has(Owned::Tables) {
+        record.note_or_warn(Owned::Tables, false);
+    }
+}
+
+fn clear_balancer_table() {
+    if has_conntrack() {
+        tables::delete(&[tables::BALANCER]);
     }
 }
 
@@ -107,7 +102,7 @@ impl Balancer {
     ) -> Result<Self, BalancerError> {
         let opened = Self::open(choice)?;
         match &opened {
-            Self::Ipvs(_) => clear_nftables(),
+            Self::Ipvs(_) => clear_balancer_table(),
             // Only if IPVS is already loaded: do not load it just to clean up.
             Self::Nftables(_) if ipvs_module::is_loaded() => {
                 let mut ipvs = Ipvs::open()?;
@@ -131,10 +126,10 @@ impl Balancer {
     pub fn open(choice: Dataplane) -> Result<Self, BalancerError> {
         match choice {
             Dataplane::Ipvs => Ok(Self::Ipvs(Ipvs::open()?)),
-            Dataplane::Nftables => Ok(Self::Nftables(Nftables::open()?)),
+            Dataplane::Nftables => Ok(Self::Nftables(Nftables::open()?.into())),
             Dataplane::Auto => match Ipvs::open() {
                 Ok(ipvs) => Ok(Self::Ipvs(ipvs)),
-                Err(kernel::Error::NoIpvs) => Ok(Self::Nftables(Nftables::open()?)),
+                Err(kernel::Error::NoIpvs) => Ok(Self::Nftables(Nftables::open()?.into())),
                 Err(error) => Err(error.into()),
             },
         }
@@ -166,12 +161,33 @@ impl Balancer {
     }
 
     /// Sends only what differs between the real servers of `desired` and `programmed`, without reading
-    /// the kernel. Returns false if that is not enough, or a request failed. Always returns false with
-    /// nftables, which takes only whole tables. After false, the caller must call [`apply`](Self::apply).
+    /// the kernel. Returns false if that is not enough, or a request failed. The caller must then call
+    /// [`apply`](Self::apply).
     pub fn amend(&mut self, desired: &Table, programmed: &Table) -> bool {
         match self {
             Self::Ipvs(ipvs) => ipvs.amend(desired, programmed),
-            Self::Nftables(_) => false,
+            Self::Nftables(nftables) => nftables.amend(desired),
+        }
+    }
+
+    /// Call this after a change of the nftables ruleset. Returns whether [`apply`](Self::apply) must
+    /// repair the services.
+    pub fn handle_ruleset_change(&mut self) -> bool {
+        match self {
+            Self::Ipvs(_) => {
+                // A saved ruleset may have brought it back.
+                clear_balancer_table();
+                false
+            }
+            Self::Nftables(nftables) => nftables.is_disturbed(),
+        }
+    }
+
+    /// Whether another program's change of the nftables table was undone since the last call.
+    pub fn take_repair(&mut self) -> bool {
+        match self {
+            Self::Ipvs(_) => false,
+            Self::Nftables(nftables) => nftables.take_repair(),
         }
     }
 

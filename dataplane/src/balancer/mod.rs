@@ -7,9 +7,6 @@ mod service_probe;
 mod backend;
 
 pub mod ipvs;
-mod refusal_table;
-
-mod rule_table;
 
 pub mod expiry;
 mod ipvs_sysctl;
@@ -18,11 +15,10 @@ pub mod sync_pace;
 
 mod pass;
 mod service_record;
+pub mod tables;
 
-pub use backend::{Balancer, BalancerError, clear};
+pub use backend::{Balancer, BalancerError, clear, clear_tables};
 pub use ipvs_sysctl::IpvsSysctl;
 pub use pass::{DesiredServices, Failures, PassResult};
-pub use refusal_table::RefusalTable;
-pub use rule_table::RuleTable;
 pub use service_probe::probe_services;
 pub use service_record::{Owned, ServiceRecord};

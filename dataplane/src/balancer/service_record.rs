@@ -39,20 +39,19 @@ pub enum Owned {
     ExpireTemplates,
     SloppyTcp,
     Conntrack,
-    RuleTable,
-    RefusalTable,
+    /// The nftables tables.
+    Tables,
 }
 
 impl Owned {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 7] = [
         Self::SyncDaemon,
         Self::SyncPace,
         Self::ExpireNodestConn,
         Self::ExpireTemplates,
         Self::SloppyTcp,
         Self::Conntrack,
-        Self::RuleTable,
-        Self::RefusalTable,
+        Self::Tables,
     ];
 
     /// The line in the file. A sysctl has its name in `net.ipv4.vs`.
@@ -64,8 +63,7 @@ impl Owned {
             Self::ExpireTemplates => "expire_quiescent_template",
             Self::SloppyTcp => "sloppy_tcp",
             Self::Conntrack => "conntrack",
-            Self::RuleTable => "rule table",
-            Self::RefusalTable => "refusal table",
+            Self::Tables => "rule table",
         }
     }
 }
@@ -157,7 +155,7 @@ impl ServiceRecord {
     }
 
     /// Like [`note`](Self::note), for changes that a full disk must not prevent.
-    pub(crate) fn note_or_warn(&mut self, owned: Owned, is_ours: bool) {
+    pub fn note_or_warn(&mut self, owned: Owned, is_ours: bool) {
         if let Err(error) = self.note(owned, is_ours) {
             tracing::warn!(%error, "cannot record the change of {}; a crash would not undo it", owned.name());
         }

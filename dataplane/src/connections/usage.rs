@@ -11,13 +11,14 @@ use std::time::Duration;
 
 use leasehold_dataplane_core::capacity::{PortsInUse, SOURCE_PORTS, Scan, Usage};
 use leasehold_model::BootNanos;
-use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, NlasIterator};
+use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR};
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use nix::time::{ClockId, clock_gettime};
 
 use crate::fence::boot_now;
 use crate::host::sysctl::conntrack_path;
+use crate::netlink::nftables::attribute;
 
 /// `IPCTNL_MSG_CT_GET` and `IPCTNL_MSG_CT_GET_STATS_CPU`.
 const GET_ENTRIES: u16 = 0x101;
@@ -74,7 +75,8 @@ fn read_drops(kept: &mut Option<Socket>) -> Option<u64> {
     let socket = kept.take().or_else(|| Socket::new(NETLINK_NETFILTER).ok())?;
     let mut total = 0;
     let add = |of_cpu: &[u8]| {
-        let counters = DROP_COUNTERS.iter().filter_map(|kind| find(of_cpu, *kind)?.first_chunk());
+        let counters =
+            DROP_COUNTERS.iter().filter_map(|kind| attribute(of_cpu, *kind)?.first_chunk());
         total += counters.map(|bytes| u64::from(u32::from_be_bytes(*bytes))).sum::<u64>();
         ControlFlow::Continue(())
     };
@@ -125,26 +127,19 @@ pub fn scan_ports(servers: &BTreeSet<IpAddr>, most: u64) -> io::Result<Scan> {
 /// The protocol, the new source address and the server of an entry whose source is translated.
 fn translation(entry: &[u8]) -> Option<(u8, IpAddr, SocketAddr)> {
     // The numbers are those of `ctattr_type`, `ctattr_tuple`, `ctattr_ip` and `ctattr_l4proto`.
-    let (original, reply) = (find(entry, 1)?, find(entry, 2)?);
+    let (original, reply) = (attribute(entry, 1)?, attribute(entry, 2)?);
     let ends = |tuple| {
-        let addresses = find(tuple, 1)?;
-        let end = |v4, v6| match find(addresses, v4) {
+        let addresses = attribute(tuple, 1)?;
+        let end = |v4, v6| match attribute(addresses, v4) {
             Some(bytes) => Some(IpAddr::from(*bytes.first_chunk::<4>()?)),
-            None => Some(IpAddr::from(*find(addresses, v6)?.first_chunk::<16>()?)),
+            None => Some(IpAddr::from(*attribute(addresses, v6)?.first_chunk::<16>()?)),
         };
         Some((end(1, 3)?, end(2, 4)?))
     };
     let ((client, _), (server, source)) = (ends(original)?, ends(reply)?);
-    let ports = find(reply, 2).filter(|_| source != client)?;
-    let port = u16::from_be_bytes(*find(ports, 2)?.first_chunk()?);
-    Some((*find(ports, 1)?.first()?, source, (server, port).into()))
-}
-
-fn find(attributes: &[u8], kind: u16) -> Option<&[u8]> {
-    let mut all = NlasIterator::new(attributes).map_while(Result::ok);
-    let found = all.find(|attribute| attribute.kind() == kind)?;
-    let length = usize::from(found.length());
-    found.into_inner().get(4..length)
+    let ports = attribute(reply, 2).filter(|_| source != client)?;
+    let port = u16::from_be_bytes(*attribute(ports, 2)?.first_chunk()?);
+    Some((*attribute(ports, 1)?.first()?, source, (server, port).into()))
 }
 
 /// Passes each message's attributes to `each`, unparsed: the library's parser costs twice as much as

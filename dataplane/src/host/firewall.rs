@@ -7,12 +7,12 @@ use std::path::Path;
 use leasehold_model::Family;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
 use netlink_packet_netfilter::nftables::{
-    ChainAttribute, ChainMessage, Hook, InetHookNumber, NfTablesMessage, TableAttribute,
-    TableMessage,
+    ChainAttribute, ChainMessage, Hook, InetHookNumber, NfTablesMessage,
 };
 use netlink_packet_netfilter::{NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily};
 
-use crate::netlink::netfilter::{ask_family, ask_nftables, ruleset_generation};
+use crate::netlink::netfilter::{ask_family, ask_nftables};
+use crate::netlink::nftables::NftSocket;
 
 pub use leasehold_dataplane_core::firewall::{
     Dropping, FirewalldEffect, Manager, SET_CONNTRACK, barred_fallback, nat_servers,
@@ -31,7 +31,7 @@ pub fn has_firewalld() -> bool {
 }
 
 /// Without conntrack there is no stateful rule, and the kernel need not load nftables just to answer.
-fn has_conntrack() -> bool {
+pub(crate) fn has_conntrack() -> bool {
     Path::new("/proc/sys/net/netfilter/nf_conntrack_max").exists()
 }
 
@@ -43,18 +43,8 @@ fn has_stateful_iptables_chain(name: &str) -> bool {
 }
 
 /// Whether nftables has a table of this name. Its rules must be such that they need conntrack.
-pub(crate) fn has_stateful_table(name: &str) -> bool {
-    if !has_conntrack() {
-        return false;
-    }
-    let ask = NfTablesMessage::GetTable(TableMessage { attributes: Vec::new() });
-    let name = TableAttribute::Name(name.to_owned());
-    ask_nftables(ask, NLM_F_DUMP).unwrap_or_default().into_iter().any(|reply| {
-        let NetfilterMessageInner::NfTables(NfTablesMessage::NewTable(table)) = reply.inner else {
-            return false;
-        };
-        table.attributes.contains(&name)
-    })
+fn has_stateful_table(name: &str) -> bool {
+    has_conntrack() && matches!(NftSocket::open().and_then(|it| it.table(name)), Ok(Some(_)))
 }
 
 /// The firewall of this network namespace. Its chains are read again only after a change.
@@ -72,7 +62,7 @@ impl Firewall {
     pub fn forward_drops(&mut self) -> io::Result<Vec<Dropping>> {
         // A change during the dump may hide chains, so the generation is asked for again after it.
         for _ in 0..=TRIES {
-            let generation = match ruleset_generation() {
+            let generation = match NftSocket::open().and_then(|socket| socket.generation()) {
                 Err(error)
                     if matches!(
                         error.raw_os_error(),

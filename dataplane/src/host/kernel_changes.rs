@@ -1,10 +1,13 @@
-//! Waits until the kernel's routes or its nftables rules may have changed. All calls block.
+//! Waits until the kernel's routes or its nftables rules may have changed.
 
 use std::io;
+use std::os::fd::AsFd;
 use std::time::Duration;
 
 use netlink_sys::protocols::{NETLINK_NETFILTER, NETLINK_ROUTE};
 use netlink_sys::{Socket, SocketAddr};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 
 /// The kernel deletes the IPv4 routes of a link or an address without an event for each.
 const ROUTE_GROUPS: libc::c_int = libc::RTMGRP_LINK
@@ -41,19 +44,38 @@ impl KernelChanges {
         Ok(Self(socket))
     }
 
-    /// Returns once there has been a change since the last call.
+    /// Blocks until there has been a change since the last call.
     ///
     /// # Errors
     /// If the socket can't be read.
     pub fn wait(&self) -> io::Result<()> {
         self.discard_event(0)?;
         std::thread::sleep(BURST);
+        self.discard_events();
+        Ok(())
+    }
+
+    /// Returns as soon as there has been a change since the last call. Cancelling this loses nothing.
+    ///
+    /// # Errors
+    /// If the runtime can't watch the socket.
+    pub async fn changed(&self) -> io::Result<()> {
+        #[expect(
+            deprecated,
+            reason = "its successor is unsafe; a borrowed descriptor can't change"
+        )]
+        let socket = AsyncFd::with_interest(self.0.as_fd(), Interest::READABLE)?;
+        drop(socket.readable().await?);
+        self.discard_events();
+        Ok(())
+    }
+
+    fn discard_events(&self) {
         for _ in 0..BURST_EVENTS_MAX {
             if self.discard_event(libc::MSG_DONTWAIT).is_err() {
                 break;
             }
         }
-        Ok(())
     }
 
     fn discard_event(&self, flags: libc::c_int) -> io::Result<()> {

@@ -4,6 +4,7 @@
 pub(crate) mod batch;
 pub(crate) mod decode;
 pub(crate) mod netfilter;
+pub(crate) mod nftables;
 
 use std::ops::{Deref, DerefMut};
 

@@ -3,26 +3,11 @@
 use std::io;
 use std::ops::ControlFlow;
 
-use netlink_packet_core::{NLM_F_ACK, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
-use netlink_packet_netfilter::nftables::{GenAttribute, GenMessage, NfTablesMessage};
-use netlink_packet_netfilter::{
-    NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily,
-};
+use netlink_packet_core::{NLM_F_REQUEST, NetlinkMessage, NetlinkPayload};
+use netlink_packet_netfilter::nftables::NfTablesMessage;
+use netlink_packet_netfilter::{NetfilterHeader, NetfilterMessage, NetfilterProtoFamily};
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_NETFILTER;
-
-/// A number that changes with each change of this namespace's nftables ruleset, by any program.
-pub(crate) fn ruleset_generation() -> io::Result<u32> {
-    let ask = NfTablesMessage::GetGen(GenMessage { attributes: Vec::new() });
-    let id = |attribute| if let GenAttribute::Id(id) = attribute { Some(id) } else { None };
-    let generation = ask_nftables(ask, NLM_F_ACK)?.into_iter().find_map(|reply| {
-        let NetfilterMessageInner::NfTables(NfTablesMessage::NewGen(reply)) = reply.inner else {
-            return None;
-        };
-        reply.attributes.into_iter().find_map(id)
-    });
-    generation.ok_or_else(|| io::Error::other("nftables did not name its generation"))
-}
 
 pub(crate) fn ask_nftables(ask: NfTablesMessage, flags: u16) -> io::Result<Vec<NetfilterMessage>> {
     ask_family(NetfilterProtoFamily::Unspec, ask, flags)

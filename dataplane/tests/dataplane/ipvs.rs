@@ -86,6 +86,7 @@ fn table(names: &[&str]) -> Table {
         quiescent: [].into(),
         hides_refusals_at: None,
         awaits_clients: false,
+        is_standby: false,
     };
     names.iter().map(|name| (named(name), service.clone())).collect()
 }

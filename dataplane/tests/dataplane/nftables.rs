@@ -3,19 +3,23 @@
 use std::collections::BTreeSet;
 use std::fs::Permissions;
 use std::io::Write;
-use std::net::{SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::ops::Range;
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use leasehold_dataplane::balancer::tables::WholeTable;
 use leasehold_dataplane::fence::boot_now;
-use leasehold_dataplane::service::{Drains, Health, PacketRules, Table, desired, ruleset};
+use leasehold_dataplane::service::{
+    Contents, Drains, Health, PacketRules, Ruleset, Table, closed_table, desired, refusal_table,
+    reload_table, timeout_table,
+};
 use leasehold_dataplane::{Balancer, DesiredServices, Failures};
 use leasehold_lab::{Host, Lan, until};
 use leasehold_model::{
-    Config, Dataplane, Forward, GroupId, Instance, Overrides, Persistence, PortRange, Protocol,
-    RealServer, Scheduler, Scope, Service, SourceNat, Vip, VirtualServer,
+    Config, Dataplane, Family, Forward, Fwmark, GroupId, Instance, Overrides, Persistence,
+    PortRange, Protocol, RealServer, Scheduler, Scope, Service, SourceNat, Vip, VirtualServer,
 };
 use nix::sched::{CloneFlags, unshare};
 
@@ -71,26 +75,96 @@ fn table(virtual_servers: Vec<VirtualServer>) -> Table {
     desired(&config, &groups, &[group].into(), &Health::default(), &Overrides::new())
 }
 
+fn ruleset(name: &str, table: &Table) -> String {
+    Ruleset::of(table).contents().script(name)
+}
+
 #[test]
-fn the_kernel_accepts_every_form_of_the_ruleset() {
+fn the_kernel_accepts_every_form_of_the_ruleset_and_its_saved_listing() {
     unshare(CloneFlags::CLONE_NEWNET).expect("root");
-    let table = table(all());
+    let mut table = table(all());
     assert_eq!(table.len(), all().len());
-    let text = ruleset("leasehold", &table);
-    let mut child = Command::new("nft")
-        .args(["-f", "-"])
-        .stdin(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .expect("apt-get install nftables");
-    child.stdin.take().expect("a pipe").write_all(text.as_bytes()).expect("a reader");
-    let output = child.wait_with_output().expect("a child");
-    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success(), "{stderr}\n{text}");
-    let listed = Command::new("nft").args(["list", "ruleset"]).output().expect("nft");
-    let listed = String::from_utf8_lossy(&listed.stdout).into_owned();
+    table.values_mut().for_each(|service| service.awaits_clients = true);
+    let ports = Vec::from_iter(table.iter().filter_map(|(key, service)| service.ports(*key)));
+    let marked = Service::Fwmark(Fwmark { mark: 7, family: Family::Inet });
+    let servers = all().into_iter().chain([VirtualServer { service: marked, ..all().remove(0) }]);
+    let config = Config { virtual_servers: servers.collect(), ..Config::default() };
+    let hidden = ["10.0.0.1:80", "[fd00::1]:80"].map(|at| at.parse().expect("an address"));
+    for (name, contents) in [
+        ("balancer", Ruleset::of(&table).contents()),
+        ("reload", reload_table(&ports)),
+        ("closed", closed_table(&ports)),
+        ("refusals", refusal_table(&hidden.into())),
+        ("timeouts", timeout_table(&config)),
+    ] {
+        load(&contents.script(name));
+    }
+    let saved = nft(&["list", "ruleset"]);
     for wanted in ["dnat ip6 to [fd00::8]:8080", "dnat ip to 10.1.0.2", "seed 0x1ea5e401"] {
-        assert!(listed.contains(wanted), "{wanted}: {listed}");
+        assert!(saved.contains(wanted), "{wanted}: {saved}");
+    }
+    load(&format!("flush ruleset\n{saved}"));
+    assert_eq!(nft(&["list", "ruleset"]), saved);
+    load(&saved);
+}
+
+#[test]
+fn the_owned_copy_has_the_same_rules_and_outlasts_a_flush() {
+    unshare(CloneFlags::CLONE_NEWNET).expect("root");
+    let mut table = WholeTable::with_copy("t");
+    for count in [0, 3000] {
+        table.put(&source_nat_rules(count)).expect("nft");
+        let lines = |text: &str| {
+            let words = text.split([',', '\n', '{', '}']).map(|part| part.trim().to_owned());
+            BTreeSet::from_iter(words.filter(|part| !part.starts_with("table ")))
+        };
+        let original = lines(&nft(&["list table inet t"]));
+        nft(&["flush ruleset"]);
+        let copy = lines(&nft(&["list ruleset"]));
+        let differences = Vec::from_iter(original.symmetric_difference(&copy));
+        assert!(
+            matches!(&differences[..], [name, flags] if name.starts_with('#') && *flags == "flags owner"),
+            "{differences:?}"
+        );
+        assert!(table.is_disturbed());
+    }
+    drop(table);
+    assert_eq!(nft(&["list ruleset"]), "");
+}
+
+#[test]
+fn each_real_server_gets_its_share() {
+    unshare(CloneFlags::CLONE_NEWNET).expect("root");
+    let set_up = "ip link set lo up; ip route add local 10.0.0.0/8 dev lo";
+    assert!(Command::new("sh").args(["-ec", set_up]).status().expect("ip").success());
+    let mut balancer = Balancer::open(Dataplane::Nftables).expect("nft");
+    let many = Vec::from_iter((0..70).map(|nth| 1 + nth % 3));
+    let mut clients = (1_u32..).map(|nth| Ipv4Addr::from_bits(0x0a80_0000 + nth));
+    for (lb_algo, weights, tolerance) in [
+        (Scheduler::Wrr, &[700, 299, 300][..], 0),
+        (Scheduler::Wrr, &many, 0),
+        (Scheduler::Sh, &[700, 299, 300], 70),
+    ] {
+        let bind = |_| UdpSocket::bind("10.1.0.1:0").expect("a port");
+        let sockets = Vec::from_iter(weights.iter().map(bind));
+        sockets.iter().for_each(|socket| socket.set_nonblocking(true).expect("a socket"));
+        let address = |socket: &UdpSocket| socket.local_addr().expect("a socket").to_string();
+        let addresses = Vec::from_iter(sockets.iter().map(address));
+        let real =
+            Vec::from_iter(addresses.iter().map(String::as_str).zip(weights.iter().copied()));
+        let server = VirtualServer { lb_algo, ..server("10.0.0.1:53", Protocol::Udp, &real) };
+        assert_eq!(put(&mut balancer, &table(vec![server])), Failures::new());
+        let mut counts = vec![0_u16; weights.len()];
+        for client in clients.by_ref().take(weights.iter().sum::<u16>().into()) {
+            UdpSocket::bind((client, 0))
+                .and_then(|it| it.send_to(b"x", "10.0.0.1:53"))
+                .expect("a route");
+            let receiver = || sockets.iter().position(|socket| socket.recv(&mut [0]).is_ok());
+            counts[until("the datagram", Duration::from_secs(20), receiver).expect("a server")] +=
+                1;
+        }
+        let is_near = |(count, weight): (&u16, &u16)| count.abs_diff(*weight) <= tolerance;
+        assert!(counts.iter().zip(weights).all(is_near), "{counts:?} for {weights:?}");
     }
 }
 
@@ -116,7 +190,7 @@ fn nft(arguments: &[&str]) -> String {
 }
 
 /// The rules for every form of source NAT, and for `count` more services with ten servers each.
-fn source_nat_table(name: &str, count: u16) -> String {
+fn source_nat_rules(count: u16) -> Contents {
     let real = Vec::from_iter((1..=10).map(|nth| format!("10.1.0.{nth}:80")));
     let real = Vec::from_iter(real.iter().map(|address| (address.as_str(), 1)));
     let more =
@@ -136,7 +210,7 @@ fn source_nat_table(name: &str, count: u16) -> String {
     servers[1].extra_ports = vec![PortRange { first: 100, last: 200 }];
     servers[2].source_nat = SourceNat::Off;
     let config = Config { virtual_servers: servers.into(), ..Config::default() };
-    format!("table inet {name} {{\n{}}}\n", PacketRules::of(&config).chains())
+    PacketRules::of(&config).contents()
 }
 
 fn load(text: &str) {
@@ -150,7 +224,7 @@ fn load(text: &str) {
 fn more_services_need_no_more_rules_for_source_nat() {
     unshare(CloneFlags::CLONE_NEWNET).expect("root");
     let rules = [0, 3000].map(|count| {
-        load(&source_nat_table(&format!("t{count}"), count));
+        load(&source_nat_rules(count).script(&format!("t{count}")));
         nft(&["--handle", &format!("list chain inet t{count} source-nat")])
             .matches("# handle")
             .count()
@@ -161,11 +235,14 @@ fn more_services_need_no_more_rules_for_source_nat() {
 #[test]
 fn a_saved_listing_of_the_rules_for_source_nat_loads_again() {
     unshare(CloneFlags::CLONE_NEWNET).expect("root");
-    load(&source_nat_table("t", 0));
+    load(&source_nat_rules(0).script("t"));
     let saved = nft(&["list ruleset"]);
     load(&format!("flush ruleset\n{saved}"));
     assert_eq!(nft(&["list ruleset"]), saved);
-    load(&format!("flush ruleset\n{}", source_nat_table("t", 9).replace("10.0.1.", "10.0.2.")));
+    load(&format!(
+        "flush ruleset\n{}",
+        source_nat_rules(9).script("t").replace("10.0.1.", "10.0.2.")
+    ));
     load(&saved);
 }
 
@@ -176,14 +253,14 @@ fn the_packets_of_a_direct_service_are_not_tracked() -> leasehold_lab::Result<()
     let servers = [udp("10.88.0.1:53"), direct(udp("10.88.0.1:0"))];
     let servers = all().into_iter().map(direct).chain(servers);
     let config = Config { virtual_servers: servers.collect(), ..Config::default() };
-    let chains = PacketRules::default().with_untracked_services(&config).chains();
+    let chains = PacketRules::default().with_untracked_services(&config).contents().script("t");
     let firewall = "chain input { type filter hook input priority 0; ct state new drop; }";
     let director = Host::new("director")?;
     let client = Host::new("client")?;
     let lan = Lan::new("service", "10.88.0.0/24", None)?;
     lan.attach(&director, "eth0", 1)?;
     lan.attach(&client, "eth0", 50)?;
-    director.run("nft", &[&format!("table inet t {{\n{chains}{firewall}\n}}")])?;
+    director.run("nft", &[&format!("{chains}table inet t {{\n{firewall}\n}}")])?;
 
     let bind =
         |host: &Host, port| host.enter(|| UdpSocket::bind(("0.0.0.0", port)).expect("a port"));
@@ -210,8 +287,8 @@ fn more_port_lists_need_no_more_rules() {
         };
         let servers: Vec<_> = (1..=count).map(with_ports).collect();
         let config = Config { virtual_servers: servers.clone().into(), ..Config::default() };
-        nft(&[&format!("table inet marks{count} {{\n{}}}", PacketRules::of(&config).chains())]);
-        nft(&[&ruleset("t", &table(servers))]);
+        load(&PacketRules::of(&config).contents().script(&format!("marks{count}")));
+        load(&ruleset("t", &table(servers)));
         for chain in [&format!("marks{count} mark-input"), "t services"] {
             let listed = nft(&[&format!("list chain inet {chain}")]);
             assert_eq!(listed.matches("map {").count(), 2, "{listed}");
@@ -225,7 +302,10 @@ fn a_change_leaves_the_rules_of_other_services_in_place() {
     unshare(CloneFlags::CLONE_NEWNET).expect("root");
     let mut balancer = Balancer::open(Dataplane::Nftables).expect("nft");
     let chains = |name| {
+        // The tags of persistent servers depend on the order of the changes.
         let listed = nft(&["list", "table", "inet", name]);
+        let words = listed.split(' ').filter(|word| !word.starts_with("0x0000"));
+        let listed = Vec::from_iter(words).join(" ");
         let chains = listed.split("chain ").skip(1);
         BTreeSet::from_iter(
             chains.map(|chain| chain.trim_end_matches(['}', '\n', '\t']).to_owned()),
@@ -338,9 +418,12 @@ fn a_persistent_client_keeps_its_real_server_when_the_others_change() {
         }
         assert!(servers_of(40..80, "1").contains(&2), "new clients reach the new server");
         serve([0, 5, 9]);
-        for (before, now) in first.iter().zip(servers_of(1..40, "1")) {
-            assert!(now != 0 && (*before == 0 || *before == now), "from {before} to {now}");
+        let moved = servers_of(1..40, "1");
+        for (before, now) in first.iter().zip(&moved) {
+            assert!(*now != 0 && (*before == 0 || before == now), "from {before} to {now}");
         }
+        serve([1, 5, 9]);
+        assert_eq!(servers_of(1..40, "1"), moved, "a server that returns has no clients");
     }
 }
 

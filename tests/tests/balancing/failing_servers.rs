@@ -6,10 +6,10 @@ use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use leasehold_lab::cluster::Plan;
-use leasehold_lab::site::{LATER, NatSite, ask, ask_often, plan, table};
+use leasehold_lab::site::{LATER, NatSite, RealServer, ask, ask_often, plan, table};
 use leasehold_lab::vm::with_module;
 use leasehold_lab::{Host, Result, Signal, until};
-use leasehold_tests::examples;
+use leasehold_tests::{examples, with_ipvs_and_nftables};
 
 const NODEST_CONN: &str = "/proc/sys/net/ipv4/vs/expire_nodest_conn";
 
@@ -221,5 +221,23 @@ fn the_sysctl_is_off_beside_other_services_or_if_forbidden_with_ipvs() -> Result
         let config = NatSite::config("rr", [1, 1, 1], "");
         site.cluster.apply("toml", &format!("[global]\nexpire_nodest_conn = false\n{config}"))?;
         wait_for_sysctl(&site, "0")
+    })
+}
+
+#[test]
+fn without_a_server_every_client_is_refused_at_once_with_ipvs() -> Result<()> {
+    with_ipvs_and_nftables(|| {
+        let mut site = start("")?;
+        site.real.iter_mut().for_each(RealServer::stop);
+        let is_closed = || director(&site).run("nft", &["list table inet leasehold-closed"]).ok();
+        until("the rule that refuses clients", LATER, is_closed)?;
+        for _ in 0..30 {
+            let refused = Client::connect(&site).map(drop).map_err(|error| error.kind());
+            assert_eq!(refused, Err(ErrorKind::ConnectionRefused));
+        }
+        let counters = site.cluster.client.run("nstat", &["-asz", "TcpExtTCPSynRetrans"])?;
+        assert_eq!(counters.split_whitespace().nth(2), Some("0"), "{counters}");
+        site.real[0].start_again()?;
+        until("a reply", LATER, || ask(&site.cluster.client, NatSite::VIP)).map(drop)
     })
 }

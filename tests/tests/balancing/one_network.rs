@@ -7,10 +7,9 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::time::{Duration, Instant};
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
-use leasehold_lab::vm::{Kernel, with_module_in};
 use leasehold_lab::{Host, Result, Returns, site, until};
 use leasehold_tests::http::metric;
-use leasehold_tests::{emulator, examples};
+use leasehold_tests::{emulator, examples, with_ipvs_and_nftables};
 
 const VIP: [u8; 4] = [192, 168, 1, 100];
 const VIP6: [u16; 8] = [0xfd00, 0, 0, 0, 0, 0, 0, 0x100];
@@ -215,27 +214,6 @@ fn through_a_failover_with_nftables() -> Result<()> {
     let mut site = nftables_site()?;
     let holder = site.fail_over()?;
     site.assert_repair_and_cleanup(holder)
-}
-
-pub(crate) fn with_ipvs_and_nftables(test: impl FnOnce() -> Result<()>) -> Result<()> {
-    with_module_in(Kernel::Emulated, "ip_vs", || {
-        // Loading these on demand takes the emulator longer than the daemon waits for `nft`.
-        Host::new("loader")?.run(
-            "modprobe",
-            &[
-                "--all",
-                "nft_ct",
-                "nft_masq",
-                "nft_nat",
-                "nft_numgen",
-                "nft_fib_inet",
-                "nft_chain_nat",
-                "ip_vs_rr",
-                "ip_vs_wlc",
-            ],
-        )?;
-        test()
-    })
 }
 
 #[test]

@@ -9,8 +9,9 @@ use std::time::Duration;
 use leasehold_lab::cluster::{Cluster, Plan};
 use leasehold_lab::site::{self, LATER};
 use leasehold_lab::{Host, Lan, Result};
+use leasehold_tests::with_ipvs_and_nftables;
 
-use crate::one_network::{serve, with_ipvs_and_nftables};
+use crate::one_network::serve;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 const NFTABLES: &str = "nftables";

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, TcpListener};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::{Result, Signal, find_binary, wrap_binary};
-use leasehold_tests::Folder;
+use leasehold_tests::{Folder, wrap_nft};
 
 const INSTANCE: &str = "VI_1";
 
@@ -213,54 +213,29 @@ fn a_director_that_cannot_program_services_never_gets_the_vip() -> Result<()> {
     Ok(())
 }
 
-/// The path of a binary whose `nft` first runs the shell line `before`.
-fn wrap_nft(folder: &Folder, before: &str) -> Result<PathBuf> {
-    folder.program("nft", &format!("#!/bin/sh\n{before}\nexec /usr/sbin/nft \"$@\"\n"));
-    wrap_binary(&folder.join("with-slow-nft"), &format!("PATH={}:$PATH", folder.display()))
-}
-
 const WITH_SOURCE_NAT: &str = "[global]\ndataplane = \"nftables\"\n\
     [[virtual_server]]\naddress = \"192.168.1.100:80\"\nsource_nat = true\n\
     real_server = [{ address = \"192.168.1.9:80\" }]\n";
 
-/// A takeover has to wait for a running `nft`.
 #[test]
-fn a_slow_nft_is_run_less_often() -> Result<()> {
-    let folder = Folder::readable();
-    let log = folder.join("listings");
-    // Each listing changes the ruleset, as another program might, so that the next is needed too.
-    let change = "/usr/sbin/nft 'add table inet other; delete table inet other'";
-    let before = format!(
-        "case \"$*\" in list*-rules) sleep 0.2; {change}; date +%s%3N >>{} ;; esac",
-        log.display()
-    );
-    let binary = wrap_nft(&folder, &before)?;
-    let cluster = Cluster::start(&Plan { binary, directors: 1, witness: false, ..plan()? })?;
-    cluster.apply("toml", &(preferred("") + WITH_SOURCE_NAT))?;
-    let pause_ms = cluster.wait_longer_for("five listings", SOON * 3, || {
-        let text = std::fs::read_to_string(&log).ok()?;
-        // The first listings belong to the change, and show the daemon that `nft` is slow.
-        let at_ms = |nth| text.lines().nth(nth)?.parse::<u64>().ok();
-        Some(at_ms(4)? - at_ms(3)?)
-    })?;
-    assert!(pause_ms >= 20 * 200, "{pause_ms} ms");
-    Ok(())
-}
-
-#[test]
-fn rules_are_listed_again_only_after_a_change_of_the_ruleset() -> Result<()> {
+fn nft_runs_only_for_a_change_or_a_repair() -> Result<()> {
     let folder = Folder::readable();
     let log = folder.join("calls");
     let binary = wrap_nft(&folder, &format!("echo \"$*\" >>{}", log.display()))?;
     let cluster = Cluster::start(&Plan { binary, directors: 1, witness: false, ..plan()? })?;
     cluster.apply("toml", &(preferred("") + WITH_SOURCE_NAT))?;
-    let counters_only = "list table inet leasehold\n".repeat(3);
-    cluster.wait_longer_for("only the counters to be read", SOON * 3, || {
-        std::fs::read_to_string(&log).ok().filter(|calls| calls.ends_with(&counters_only))
-    })?;
     let nft = |words: &str| cluster.nodes()[0].host.run("nft", &[words]);
-    nft("delete table inet leasehold-rules")?;
-    cluster.wait_for("the repair", |_| nft("list table inet leasehold-rules").ok()).map(drop)
+    let rules = |wanted: fn(&str) -> bool| {
+        cluster.wait_for("the rules", |_| nft("list ruleset").ok().filter(|text| wanted(text)))
+    };
+    rules(|text| text.contains("early-replies"))?;
+    rules(|text| !text.contains("early-replies") && text.matches("-copy").count() == 2)?;
+    let calls = || std::fs::read_to_string(&log).expect("the log");
+    let before = calls();
+    nft("add table inet other; flush chain inet leasehold-rules source-nat")?;
+    rules(|text| text.matches("source-nat-services-tcp-ip masquerade").count() == 2)?;
+    assert_eq!(calls(), before + "-f -\n");
+    Ok(())
 }
 
 #[test]

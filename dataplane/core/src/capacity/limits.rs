@@ -1,9 +1,8 @@
 //! When a director needs conntrack, and how large it makes the table.
 
-use leasehold_model::{Config, Dataplane};
+use leasehold_model::{Config, Dataplane, VirtualServer};
 
 use crate::firewall::nat_servers;
-use crate::service::PacketRules;
 
 const BYTES_PER_ENTRY: u64 = 512;
 const SHARE_OF_MEMORY: u64 = 16;
@@ -41,6 +40,7 @@ pub fn needs_conntrack(
 ) -> bool {
     let choice = config.global.dataplane;
     let is_nftables = choice == Dataplane::Nftables || (choice == Dataplane::Auto && !has_ipvs);
-    config.virtual_servers.iter().any(|server| nat_servers(server).next().is_some())
-        && (is_nftables || PacketRules::of(config).translated().next().is_some() || ipvs_tracks())
+    let servers = || config.virtual_servers.iter();
+    servers().any(|server| nat_servers(server).next().is_some())
+        && (is_nftables || servers().any(VirtualServer::has_source_nat) || ipvs_tracks())
 }

@@ -45,6 +45,7 @@ pub fn desired(
                 quiescent: pool.quiescent(server, key.protocols(server.port_set().as_ref())),
                 hides_refusals_at: hidden_at(server, service_match, &pool.servers),
                 awaits_clients: false,
+                is_standby: false,
             };
             table.entry(key).or_insert(service);
         }

@@ -10,7 +10,6 @@ mod fallback;
 mod flow;
 mod host_sysctl;
 mod nft;
-mod nft_persistence;
 mod packet_rules;
 mod port_lookups;
 mod refusals;
@@ -19,6 +18,7 @@ mod replies;
 mod source_nat;
 mod sync;
 mod takeovers;
+mod timeouts;
 
 #[cfg(test)]
 mod tests;
@@ -38,13 +38,16 @@ pub use drain::{Drains, Load, Loads, Traffic};
 pub use fallback::{BarredInstances, Fallback};
 pub use flow::{Flow, FlowState};
 pub use host_sysctl::{SysctlChange, sysctl_change};
-pub use nft::{Unservable, refused, ruleset, ruleset_change, split_counters, unservable};
+pub use nft::{
+    Change, Contents, Ruleset, Unservable, counted_server, refused, reload_table, unservable,
+};
 pub use packet_rules::PacketRules;
-pub use refusals::refusal_chains;
+pub use refusals::{closed_ports, closed_table, refusal_table};
 pub use removals::{Expiry, Removals};
 pub use replies::ReplyMonitor;
 pub use sync::{Copies, IPVS_ENTRIES_READ_MAX, LastSync, Sync, SyncPace, sync};
 pub use takeovers::Takeovers;
+pub use timeouts::timeout_table;
 
 /// The key by which the kernel identifies a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -101,6 +104,8 @@ pub struct Service {
     /// The former holder's clients are being tickled, and their answers must come before the segments
     /// of their real servers. Only nftables needs that.
     pub awaits_clients: bool,
+    /// This director does not hold the lease, and only prepares for a takeover.
+    pub is_standby: bool,
 }
 
 /// A real server that has weight 0, and so gets no new connections.
@@ -129,6 +134,18 @@ impl Service {
     pub fn stand_by(&mut self) {
         self.quiescent.values_mut().for_each(|server| server.ending = Ending::Nothing);
         self.hides_refusals_at = None;
+        self.is_standby = true;
+    }
+
+    /// The packets of the service with this key. `None` for an operator's firewall mark.
+    #[must_use]
+    pub fn ports(&self, key: Key) -> Option<PortSet> {
+        match key {
+            Key::Address { protocol, address, port } => {
+                Some(PortSet::of_service(protocol, address, port))
+            }
+            Key::Fwmark { .. } => self.port_set.clone(),
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use leasehold_model::{Config, Forward, PortSet, ServiceMatch, VirtualServer};
 
-use super::nft::set;
+use super::nft::{Contents, set};
 use super::port_lookups::{PortLookups, ports_of};
 use super::source_nat::SourceRules;
 
@@ -77,9 +77,9 @@ impl PacketRules {
         self
     }
 
-    /// Call this once no removed real server has a connection left.
-    pub fn end_drains(&mut self) {
-        self.draining_instances.clear();
+    /// Call this once no removed real server has a connection left. Returns whether that matters.
+    pub fn end_drains(&mut self) -> bool {
+        !std::mem::take(&mut self.draining_instances).is_empty()
     }
 
     /// The instances whose connections may use source NAT.
@@ -89,44 +89,39 @@ impl PacketRules {
 
     /// The contents of the nftables table; empty if no table is needed.
     #[must_use]
-    pub fn chains(&self) -> String {
-        let chain = |name: &str, hook: &str, rules: &[String]| {
-            format!("chain {name} {{\ntype {hook};\n{}\n}}\n", rules.join("\n"))
-        };
-        let mut text = String::new();
+    pub fn contents(&self) -> Contents {
+        let mut contents = Contents::default();
         if !self.marks.is_empty() {
             // IPVS reads the mark at priority 99 of input and -98 of output. The mark is set just
             // before and cleared after, because other programs give its bits their own meanings.
             let mut lookups = PortLookups::default();
             self.marks.iter().for_each(|(ports, mark)| lookups.insert(ports, &mark.to_string()));
             let rules: Vec<_> = lookups.rules("meta mark set", "map").collect();
-            let clear = format!(
-                "meta mark {} meta mark set 0",
-                set(self.marks.iter().map(|(_, mark)| mark))
-            );
-            text += &chain("mark-input", "filter hook input priority 97", &rules);
-            text += &chain(
+            let unless_marked = [&["meta mark != 0 return".to_owned()], &*rules].concat();
+            let marks = set(self.marks.iter().map(|(_, mark)| mark));
+            let clear = vec![format!("meta mark {marks} meta mark set 0")];
+            contents.add_base_chain("mark-input", "filter hook input priority 97", rules);
+            contents.add_base_chain(
                 "mark-output",
                 "filter hook output priority -101",
-                &[&["meta mark != 0 return".to_owned()], &*rules].concat(),
+                unless_marked,
             );
-            text += &chain("clear-mark", "filter hook output priority -97", &[clear]);
+            contents.add_base_chain("clear-mark", "filter hook output priority -97", clear);
         }
         if !self.source_nat.is_empty() || !self.draining_instances.is_empty() {
-            let (sets, mut rules) = self.source_nat.text();
-            text += &sets;
+            let mut rules = self.source_nat.rules(&mut contents);
             if rules.is_empty() {
                 // The kernel translates open connections only while some rule needs conntrack.
                 rules.push("ct status snat accept".to_owned());
             }
-            text += &chain("source-nat", "nat hook postrouting priority 99", &rules);
+            contents.add_base_chain("source-nat", "nat hook postrouting priority 99", rules);
         }
         let rules = Vec::from_iter(self.tracking.rules("", "vmap"));
         if !rules.is_empty() {
-            text += "chain untracked {\nnotrack\n}\n";
-            text += &chain("tracking", "filter hook prerouting priority -300", &rules);
+            contents.add_chain("untracked", vec!["notrack".to_owned()]);
+            contents.add_base_chain("tracking", "filter hook prerouting priority -300", rules);
         }
-        text
+        contents
     }
 }
 
@@ -147,11 +142,11 @@ mod tests {
     fn only_a_service_without_nat_is_untracked() {
         let chains = |servers| {
             let config = config(servers);
-            PacketRules::default().with_untracked_services(&config).chains()
+            PacketRules::default().with_untracked_services(&config).contents().script("t")
         };
         let mut mixed = server("10.0.0.1:80", &["10.1.0.1:80", "10.1.0.2:80"]);
         mixed.real_servers[0].lb_kind = Some(Forward::Nat);
-        assert_eq!(chains(vec![mixed.clone()]), "");
+        assert!(!chains(vec![mixed.clone()]).contains("chain"));
         let text = chains(vec![server("10.0.0.1:0", &["10.1.0.1:0"]), mixed]);
         let places = ["tcp . 10.0.0.1 . 80 : accept", "tcp . 10.0.0.1 : goto untracked"]
             .map(|element| text.find(element).expect(&text));
@@ -166,11 +161,11 @@ mod tests {
         let before = PacketRules::of(&config(vec![pool.clone()]));
         pool.real_servers.pop();
         let without = PacketRules::of(&config(vec![pool]));
-        assert_eq!(without.chains(), "");
+        assert!(without.contents().is_empty());
 
         let draining = without.clone().with_connections_of(&before);
         let mut changed_again = without.clone().with_connections_of(&draining);
-        assert!(changed_again.chains().contains("ct status snat accept"));
+        assert!(changed_again.contents().script("t").contains("ct status snat accept"));
         assert_eq!(Vec::from_iter(changed_again.translated()), ["left"]);
         changed_again.end_drains();
         assert_eq!(changed_again, without);

@@ -1,13 +1,19 @@
-//! Hides the resets with which a NAT real server refuses a SYN. The client repeats its SYN after a
-//! second, and by then the check has taken that server out.
+//! Decides which clients are refused.
+//!
+//! The resets with which a NAT real server refuses a SYN are hidden. The client repeats its SYN after
+//! a second, and by then the check has taken that server out. But if no server is left, a client
+//! should learn that at once.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-use leasehold_model::{Check, CheckKind, Family, Forward, Protocol, ServiceMatch, VirtualServer};
+use leasehold_model::{
+    Check, CheckKind, Family, Forward, PortSet, Protocol, ServiceMatch, VirtualServer,
+};
 
-use super::Server;
-use super::nft::{header, set};
+use super::nft::{Contents, header, set};
+use super::port_lookups::PortLookups;
+use super::{Server, Table};
 
 /// A client repeats its SYN after 1 s and after 3 s. By then the check must have failed.
 const OUT_WITHIN_MS: u32 = 2500;
@@ -42,7 +48,7 @@ pub(super) fn hidden_at(
     (has_tcp && is_watched && has_nat && serving().count() > 1).then_some((address, port).into())
 }
 
-/// The contents of the nftables table that drops the refusals from `addresses`; empty if there are
+/// The nftables table that drops the refusals from `addresses`; empty if there are
 /// none.
 ///
 /// - A refusal has the ACK flag and sequence number 0 (RFC 9293, 3.10.7.1). The reset that answers a
@@ -51,21 +57,51 @@ pub(super) fn hidden_at(
 ///   has seen it, so the repeated SYN is scheduled anew.
 /// - A `ct` expression would switch conntrack on for the whole host.
 #[must_use]
-pub fn refusal_chains(addresses: &BTreeSet<SocketAddr>) -> String {
+pub fn refusal_table(addresses: &BTreeSet<SocketAddr>) -> Contents {
     let rule = |family| {
         let own = addresses.iter().filter(|at| Family::of(at.ip()) == family);
         let elements = Vec::from_iter(own.map(|at| format!("{} . {}", at.ip(), at.port())));
         (!elements.is_empty()).then(|| {
             format!(
-                "tcp flags & (rst | ack) == rst | ack tcp sequence 0 {} saddr . tcp sport {} drop\n",
+                "tcp flags & (rst | ack) == rst | ack tcp sequence 0 {} saddr . tcp sport {} drop",
                 header(family),
                 set(elements)
             )
         })
     };
-    let rules: String = [Family::Inet, Family::Inet6].into_iter().filter_map(rule).collect();
-    if rules.is_empty() {
-        return rules;
+    let rules = Vec::from_iter([Family::Inet, Family::Inet6].into_iter().filter_map(rule));
+    let mut contents = Contents::default();
+    if !rules.is_empty() {
+        contents.add_base_chain("refusals", "filter hook postrouting priority 101", rules);
     }
-    format!("chain refusals {{\ntype filter hook postrouting priority 101;\n{rules}}}\n")
+    contents
+}
+
+/// The TCP ports at which IPVS has no server for any client. A persistent client may still have one.
+#[must_use]
+pub fn closed_ports(table: &Table) -> Vec<PortSet> {
+    let closed = table.iter().filter(|(_, service)| {
+        !service.is_standby
+            && service.settings.persistence.is_none()
+            && service.servers.iter().all(|server| server.weight == 0)
+    });
+    let ports = closed.filter_map(|(key, service)| service.ports(*key));
+    let tcp = ports.filter(|ports| ports.protocols.contains(&Protocol::Tcp));
+    tcp.map(|ports| PortSet { protocols: vec![Protocol::Tcp], ..ports }).collect()
+}
+
+/// The table that resets a SYN to the [`closed_ports`], after the firewall and before IPVS. IPVS would
+/// answer by ICMP, whose rate the kernel limits, so some clients would wait for seconds.
+#[must_use]
+pub fn closed_table(closed: &[PortSet]) -> Contents {
+    let mut contents = Contents::default();
+    if !closed.is_empty() {
+        let mut lookups = PortLookups::default();
+        closed.iter().for_each(|ports| lookups.insert(ports, "goto refuse"));
+        let rules = lookups.rules("", "vmap").collect();
+        contents.add_base_chain("input", "filter hook input priority 96", rules);
+        let refuse = "tcp flags & (syn | ack) == syn reject with tcp reset";
+        contents.add_chain("refuse", vec![refuse.to_owned()]);
+    }
+    contents
 }

@@ -12,7 +12,7 @@ use leasehold_model::{
     Config, Family, PortRange, PortSet, Protocol, ServiceMatch, SourceNat, VipIndex,
 };
 
-use super::nft::{header, set};
+use super::nft::{Contents, header, set};
 use super::port_lookups::ports_of;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -109,19 +109,18 @@ impl SourceRules {
         self.rules.is_empty()
     }
 
-    /// The declarations of the named sets, and the rules.
-    pub(super) fn text(&self) -> (String, Vec<String>) {
-        let mut sets = String::new();
+    /// Returns the rules, and adds their named sets to `contents`.
+    pub(super) fn rules(&self, contents: &mut Contents) -> Vec<String> {
         let mut rules = Vec::new();
         for (rule, elements) in &self.rules {
             let mut elements = set(elements);
             if let Some((name, kind)) = rule.named_set() {
-                sets += &format!("set {name} {{\ntype {kind}\nelements = {elements}\n}}\n");
+                contents.add_object("set", &name, format!("type {kind}\nelements = {elements}"));
                 elements = format!("@{name}");
             }
             rules.push(rule.text(&elements));
         }
-        (sets, rules)
+        rules
     }
 
     /// A mark is also on packets that are not balanced, so each real server is listed.
@@ -225,7 +224,9 @@ mod tests {
 
     fn text(servers: Vec<VirtualServer>) -> (String, Vec<String>) {
         let config = config(servers);
-        SourceRules::of(&config, &config.vip_index()).text()
+        let mut sets = Contents::default();
+        let rules = SourceRules::of(&config, &config.vip_index()).rules(&mut sets);
+        (sets.script("t"), rules)
     }
 
     #[test]

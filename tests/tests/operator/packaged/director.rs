@@ -109,3 +109,25 @@ fn a_cluster_of_one_is_operated_and_left() -> Result<()> {
     assert_prints(ds1, "dpkg --purge leasehold", "keys of a former cluster");
     Ok(())
 }
+
+#[test]
+fn a_firewall_that_was_saved_with_the_balancers_tables_restarts() -> Result<()> {
+    let site = three_directors()?;
+    site.all().for_each(|host| drop(host.run("sysctl -w net.ipv4.ip_forward=1")));
+    let ds1 = site.host("ds1");
+    ds1.run(&format!(
+        "leasehold vs add {VIP}:80 source_nat=true; leasehold rs add {VIP}:80 192.168.1.9:80"
+    ));
+    ds1.wait_for("test $(nft list tables | grep -c -- -copy) = 2");
+    ds1.run("systemctl start nftables; nft add table inet mine");
+    for _ in 0..5 {
+        ds1.wait_for("nft list table inet leasehold && nft list table inet leasehold-rules");
+        ds1.run("nft list ruleset >/etc/nftables.conf; systemctl restart nftables");
+        ds1.run("grep -q 'flags owner' /etc/nftables.conf; nft list table inet mine");
+        // The unit would refuse so many starts in a row.
+        ds1.run("systemctl reset-failed nftables");
+    }
+    ds1.wait_for("test $(nft list chain inet leasehold prerouting | grep -c goto) = 1");
+    assert_prints(ds1, "leasehold events", "written again");
+    Ok(())
+}

@@ -5,7 +5,7 @@ use leasehold_model::{
 };
 
 use super::*;
-use crate::service::{Ending, Expiry, Flow, FlowState, Verdict, amend, ruleset};
+use crate::service::{Ending, Expiry, Flow, FlowState, Ruleset, Verdict, amend};
 
 const FIRST: &str = "10.1.0.1:80";
 const SYSCTLS_ON: Expiry = Expiry { nodest_conn: true, quiescent_template: true };
@@ -266,13 +266,14 @@ fn nftables_deletes_only_the_entries_that_must_find_another_server() {
 #[test]
 fn in_nftables_only_a_failed_servers_clients_are_hashed_anew() {
     let hashes = |fault| {
-        let text =
-            ruleset("t", &failing(VirtualServer { lb_algo: Scheduler::Sh, ..pool() }, fault));
-        let rules = text.lines().filter(|line| line.starts_with("jhash"));
-        Vec::from_iter(rules.map(|rule| rule.replace("goto s-t_10.0.0.1_80/10.1.0.", "")))
+        let table = failing(VirtualServer { lb_algo: Scheduler::Sh, ..pool() }, fault);
+        let text = Ruleset::of(&table).contents().script("t");
+        let rules = text.lines().filter_map(|line| line.strip_prefix("jhash ip saddr "));
+        let short = |rule: &str| rule.replace("meta l4proto tcp counter dnat ip to 10.1.0.", "");
+        Vec::from_iter(rules.filter_map(|rule| Some(short(rule.split_once(":80 ")?.0))))
     };
-    let all = "jhash ip saddr mod 3 seed 0x1ea5e401 vmap { 0 : 1_80, 1 : 2_80, 2 : 3_80 }";
-    assert_eq!(hashes(Fault::None), [all]);
-    let fallback = "jhash ip saddr mod 2 seed 0x1ea5e402 vmap { 0 : 2_80, 1 : 3_80 }";
-    assert_eq!(hashes(Fault::Down), [&all.replace("0 : 1_80, ", ""), fallback]);
+    let all = ["0 1", "1 2", "2 3"].map(|pair| format!("mod 3 seed 0x1ea5e401 {pair}"));
+    assert_eq!(hashes(Fault::None), all);
+    let fallback = ["0 2", "1 3"].map(|pair| format!("mod 2 seed 0x1ea5e402 {pair}"));
+    assert_eq!(hashes(Fault::Down), [&all[1..], &fallback].concat());
 }

@@ -1,9 +1,9 @@
 //! The nftables ruleset that replaces IPVS.
 
-use std::collections::BTreeMap;
+use proptest::prelude::*;
 
 use super::*;
-use crate::service::{Unservable, refused, ruleset, unservable};
+use crate::service::{Ruleset, Stickiness, Unservable, refused, unservable};
 
 fn nat(real: &[(&str, u16)]) -> Table {
     let mut server = server("10.0.0.1:80", &[]);
@@ -15,53 +15,101 @@ fn nat(real: &[(&str, u16)]) -> Table {
     table(&config(vec![server]), &[1])
 }
 
-/// The last digit of the real server that each round-robin number selects, in order.
-fn dealt(text: &str) -> Vec<String> {
-    let choice = text.lines().find(|line| line.contains("numgen inc")).expect("a choice");
-    choice.split("/10.1.0.").skip(1).map(|rest| rest[..1].to_owned()).collect()
+fn script(table: &Table) -> String {
+    Ruleset::of(table).contents().script("t")
+}
+
+/// Follows the rules of a round robin as the kernel does.
+struct Turns<'a> {
+    /// Each rule's words, with the state of the counter that begins at that word.
+    chains: BTreeMap<&'a str, Vec<Vec<(&'a str, u32)>>>,
+}
+
+impl<'a> Turns<'a> {
+    fn of(script: &'a str) -> Self {
+        let chains = script.split("\nchain ").filter_map(|chain| {
+            let (name, rules) = chain.split_once(" {\n")?;
+            let words = |rule: &'a str| rule.split(' ').map(|word| (word, 0)).collect();
+            Some((name, rules.lines().map(words).collect()))
+        });
+        Self { chains: chains.collect() }
+    }
+
+    /// The real server of the next connection.
+    fn next(&mut self, chain: &str) -> &'a str {
+        let rules = self.chains.get_mut(chain).expect("a chain");
+        match rules.iter_mut().find_map(|rule| Self::action(rule)).expect("a rule that matches") {
+            ("jump", chain) => self.next(chain),
+            (_, server) => server,
+        }
+    }
+
+    fn action(rule: &mut [(&'a str, u32)]) -> Option<(&'a str, &'a str)> {
+        let number = |word: &str| word.parse::<u32>().expect("a number");
+        match rule {
+            [("numgen", state), ("inc", _), ("mod", _), (modulus, _), rest @ ..] => {
+                let value = std::mem::replace(state, (*state + 1) % number(modulus));
+                let (matches, words) = match rest[0].0 {
+                    "<" => (value < number(rest[1].0), 2),
+                    wanted => (value == number(wanted), 1),
+                };
+                if matches { Self::action(&mut rest[words..]) } else { None }
+            }
+            [(verb @ ("jump" | "to"), _), (target, _), ..] => Some((verb, target)),
+            [_, rest @ ..] => Self::action(rest),
+            [] => None,
+        }
+    }
+}
+
+/// The position of the real server of each of the first `count` connections.
+fn dealt(weights: &[u16], count: usize) -> Vec<usize> {
+    let addresses = Vec::from_iter((1..=weights.len()).map(|port| format!("10.1.0.1:{port}")));
+    let real = addresses.iter().map(String::as_str).zip(weights.iter().copied());
+    let script = script(&nat(&Vec::from_iter(real)));
+    let mut turns = Turns::of(&script);
+    Vec::from_iter((0..count).map(|_| usize::from(at(turns.next("s-t_10.0.0.1_80")).port()) - 1))
 }
 
 #[test]
-fn weighted_servers_are_interleaved_evenly() {
-    let text = ruleset("t", &nat(&[("10.1.0.1:80", 30), ("10.1.0.2:80", 10), ("10.1.0.3:80", 10)]));
-    assert!(text.contains("numgen inc mod 5"), "{text}");
-    assert_eq!(dealt(&text).concat(), "12131");
-    let counts = dealt(&text).iter().fold(BTreeMap::new(), |mut counts, index| {
-        *counts.entry(index.clone()).or_insert(0) += 1;
-        counts
-    });
-    assert_eq!(counts.values().copied().collect::<Vec<_>>(), [3, 1, 1]);
+fn servers_take_turns() {
+    assert_eq!(dealt(&[7, 7, 7], 6), [0, 1, 2, 0, 1, 2]);
+    assert_eq!(dealt(&[20, 10], 6), [1, 0, 0, 1, 0, 0]);
+    assert_eq!(dealt(&[100, 99], 6), [1, 0, 1, 0, 1, 0]);
+    assert_eq!(dealt(&[0, 7], 2), [1, 1]);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    fn in_each_round_every_server_gets_exactly_its_weight(
+        weights in prop::collection::vec(1_u16..12, 1..80),
+    ) {
+        let round = usize::from(weights.iter().sum::<u16>());
+        for round in dealt(&weights, 2 * round).chunks(round) {
+            let mut counts = vec![0; weights.len()];
+            round.iter().for_each(|server| counts[*server] += 1);
+            prop_assert_eq!(&counts, &weights);
+        }
+    }
+}
+
+#[test]
+fn no_packet_meets_a_long_chain() {
+    let addresses = Vec::from_iter((1..=5000).map(|port| format!("10.1.0.1:{port}")));
+    let table = nat(&Vec::from_iter(addresses.iter().map(|address| (address.as_str(), 1))));
+    let contents = Ruleset::of(&table).contents();
+    assert_eq!(contents.rule_counts().map(|(_, count)| count).max(), Some(32));
 }
 
 #[test]
 fn only_a_service_that_awaits_its_clients_drops_the_early_replies_of_its_servers() {
     let mut table = nat(&[("10.1.0.1:80", 1)]);
-    assert!(!ruleset("t", &table).contains("drop"));
+    assert!(!script(&table).contains("drop"));
     table.values_mut().for_each(|service| service.awaits_clients = true);
     let rule = "ct state new tcp flags & syn == 0 ip saddr . tcp sport { 10.1.0.1 . 80 } drop";
-    assert!(ruleset("t", &table).contains(rule));
-}
-
-#[test]
-fn large_weights_use_random_selection() {
-    let text = ruleset("t", &nat(&[("10.1.0.1:80", 1999), ("10.1.0.2:80", 1)]));
-    let choice = "numgen random mod 2000 vmap { 0-1998 : goto s-t_10.0.0.1_80/10.1.0.1_80, \
-                  1999 : goto s-t_10.0.0.1_80/10.1.0.2_80 }";
-    assert!(text.contains(choice), "{text}");
-}
-
-#[test]
-fn a_server_of_weight_0_is_left_out() {
-    let text = ruleset("t", &nat(&[("10.1.0.1:80", 0), ("10.1.0.2:80", 7)]));
-    assert!(text.contains("dnat ip to 10.1.0.2:80") && !text.contains("10.1.0.1"), "{text}");
-    let none = ruleset("t", &nat(&[("10.1.0.1:80", 0)]));
-    assert!(!none.contains("10.0.0.1"), "this machine refuses: {none}");
-    assert!(none.contains("dnat ip to"), "open connections are still translated: {none}");
-}
-
-#[test]
-fn without_services_the_table_is_removed() {
-    assert_eq!(ruleset("t", &Table::new()), "add table inet t\ndelete table inet t\n");
+    assert!(script(&table).contains(rule));
 }
 
 #[test]
@@ -72,11 +120,31 @@ fn an_unsupported_service_is_reported_and_left_out() {
     let service = table.get_mut(&key("-t 10.0.0.1:80")).expect("a service");
     service.settings.scheduler = "lc".to_owned();
     assert_eq!(of(&table), Some(Unservable::Scheduler));
-    assert_eq!(ruleset("t", &table), "add table inet t\ndelete table inet t\n");
+    assert!(Ruleset::of(&table).contents().is_empty());
     let service = table.get_mut(&key("-t 10.0.0.1:80")).expect("a service");
     service.settings.scheduler = "rr".to_owned();
     service.servers[0].forward = Forward::Dr;
     assert_eq!(of(&table), Some(Unservable::Forward));
+}
+
+#[test]
+fn a_drain_among_a_thousand_services_changes_one_chain() {
+    let mut ruleset = Ruleset::of(&many(1000));
+    let drained = nat(&[("10.1.0.1:80", 0)]).into_values().next();
+    let change = ruleset.update(vec![(key("-t 10.0.0.1:7"), drained)]);
+    assert_eq!(change.chains(), [("s-t_10.0.0.1_7", 0)].into());
+    assert!(change.script("t").len() < 100, "{}", change.script("t"));
+}
+
+#[test]
+fn a_takeover_changes_only_the_chain_that_finds_the_services() {
+    let (held, mut standby) = (many(1000), many(1000));
+    standby.values_mut().for_each(crate::service::Service::stand_by);
+    let mut ruleset = Ruleset::of(&standby);
+    assert!(!ruleset.contents().script("t").contains("goto s-t"));
+    let change = ruleset.update(held.iter().map(|(key, it)| (*key, Some(it.clone()))).collect());
+    assert_eq!(change.chains(), [("services", 1)].into());
+    assert_eq!(ruleset.contents(), Ruleset::of(&held).contents());
 }
 
 fn many(count: u16) -> Table {
@@ -117,4 +185,20 @@ fn the_search_for_refused_services_stops_at_its_limit() {
     assert_eq!(asked, 32);
     assert!(every_tenth.iter().all(|port| found.contains(&key(&format!("-t 10.0.0.1:{port}")))));
     assert!(!found.contains(&key("-t 10.0.0.1:1")), "what was found good is served");
+}
+
+#[test]
+fn persistent_services_share_their_sets_and_forget_their_clients_with_the_lease() {
+    let mut table = many(1000);
+    let persistence = Stickiness { timeout_s: 60, prefix: 32, engine: None };
+    table.values_mut().for_each(|it| it.settings.persistence = Some(persistence.clone()));
+    let mut ruleset = Ruleset::of(&table);
+    assert_eq!(ruleset.contents().script("t").matches("\nset ").count(), 64);
+    let (key, held) = table.pop_first().expect("a service");
+    let mut standby = held.clone();
+    standby.stand_by();
+    let release = ruleset.update(vec![(key, Some(standby))]).script("t");
+    assert!(release.contains("| 1001 timeout") && !release.contains("delete"), "{release}");
+    assert_eq!(ruleset.update(vec![(key, Some(held))]).chains(), [("services", 1)].into());
+    assert!(!ruleset.update(vec![(key, None)]).script("t").contains("delete set"));
 }

@@ -4,7 +4,7 @@ use leasehold_model::{CheckKind, PoolCheck};
 
 use super::failed::{Fault, failing, pool};
 use super::*;
-use crate::service::refusal_chains;
+use crate::service::{closed_ports, refusal_table};
 
 fn is_hidden(fault: Fault, change: impl FnOnce(&mut VirtualServer)) -> bool {
     let mut server = pool();
@@ -53,9 +53,20 @@ fn only_tcp_by_nat_has_refusals_to_hide() {
 
 #[test]
 fn the_rules_need_no_conntrack() {
-    let text = refusal_chains(&[at("10.0.0.1:80"), at("[fd00::1]:443")].into());
+    let text = refusal_table(&[at("10.0.0.1:80"), at("[fd00::1]:443")].into()).script("t");
     assert!(text.contains("ip saddr . tcp sport { 10.0.0.1 . 80 } drop"), "{text}");
     assert!(text.contains("ip6 saddr . tcp sport { fd00::1 . 443 } drop"), "{text}");
     assert!(!text.contains("ct "), "{text}");
-    assert_eq!(refusal_chains(&[].into()), "");
+    assert!(refusal_table(&[].into()).is_empty());
+}
+
+#[test]
+fn a_port_is_closed_only_on_a_holder_without_any_server() {
+    let alone = || VirtualServer { real_servers: pool().real_servers[..1].into(), ..pool() };
+    assert_eq!(closed_ports(&failing(pool(), Fault::Down)), []);
+    assert_eq!(closed_ports(&failing(alone(), Fault::None)), []);
+    let mut table = failing(alone(), Fault::Down);
+    assert!(closed_ports(&table)[0].contains(Protocol::Tcp, at("10.0.0.1:80")));
+    table.values_mut().for_each(crate::service::Service::stand_by);
+    assert_eq!(closed_ports(&table), []);
 }

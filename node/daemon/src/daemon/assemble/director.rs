@@ -270,8 +270,13 @@ impl Daemon {
         };
         thread::spawn("handover", move || handover::run(inputs))?;
         let journal = paths::services_journal(&self.dialer.identity);
-        let servers =
-            VirtualServers::open(self.settings.node, &journal, channels.loads.writer(), ended);
+        let servers = VirtualServers::open(
+            self.settings.node,
+            &journal,
+            channels.loads.writer(),
+            ended,
+            self.reporter.clone(),
+        );
         let inputs = services::Inputs {
             servers: servers.with_context(|| journal.display().to_string())?,
             desired: channels.desired.reader(),

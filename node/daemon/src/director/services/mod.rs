@@ -4,13 +4,16 @@
 //! entries. The kernel thread waits for it before binding a new address, but only for a limited
 //! time.
 
+mod error_log;
 mod firewalld;
 pub(crate) mod forwarding;
+mod monitors;
 mod packet_rules;
 mod periodic;
 pub(crate) mod preflight;
 mod service_probe;
 mod sysctls;
+mod tables;
 mod virtual_servers;
 mod wanted;
 
@@ -66,6 +69,7 @@ pub(crate) async fn run(inputs: Inputs) {
         probes: ServiceProbes::default(),
         inputs,
     };
+    thread.inputs.servers.clear_tables();
     thread.run().await;
     thread.inputs.servers.end();
 }
@@ -99,6 +103,12 @@ impl Services {
                 changed = self.inputs.programmed.changed() => {
                     if changed.is_err() { return }
                     self.retire();
+                }
+                () = self.inputs.servers.ruleset_changed() => {
+                    if self.inputs.servers.handle_ruleset_change() {
+                        self.needs_pass = true;
+                        self.reconcile();
+                    }
                 }
                 changed = self.inputs.health.changed(), if !self.has_new_health => {
                     if changed.is_err() { return }
@@ -148,7 +158,7 @@ impl Services {
         }
         self.inputs.services_ready.send_replace(desired.serial);
         let servers = &mut self.inputs.servers;
-        servers.redirect_syns();
+        servers.follow_up(desired);
         if is_periodic {
             servers.put_rules(desired, true);
         }
@@ -189,6 +199,7 @@ impl Services {
     fn retire(&mut self) {
         if !self.retired && *self.inputs.programmed.borrow_and_update() >= self.applied.0.serial {
             self.inputs.servers.retire();
+            self.inputs.servers.follow_up(&self.applied.0);
             self.retired = true;
         }
     }

@@ -7,17 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_dataplane::balancer::{expiry, sync_pace};
-use leasehold_dataplane::connections::tables::stuck_handshakes;
 use leasehold_dataplane::connections::tickle::ClientConnection;
 use leasehold_dataplane::fence::boot_now;
-use leasehold_dataplane::handshakes::HandshakeMonitor;
 use leasehold_dataplane::host::ipvs_module;
 use leasehold_dataplane::service::{
-    self, BarredInstances, Drains, Fallback, Health, Key, ReplyMonitor, Table, Takeovers,
+    self, BarredInstances, Drains, Fallback, Health, Key, Table, Takeovers,
 };
 use leasehold_dataplane::{
     Balancer, BalancerError, DesiredServices, Failures, IpvsSysctl, Owned, PassResult,
-    RefusalTable, RuleTable, ServiceRecord, SwallowedSyns,
+    ServiceRecord, SwallowedSyns,
 };
 use leasehold_model::{
     BootNanos, Config, Dataplane, GroupId, NodeId, Problem, VirtualServer, overridden_since,
@@ -28,10 +26,13 @@ use leasehold_node_core::lease::report::ServiceFailures;
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
 
+use super::error_log::ErrorLog;
 use super::forwarding::Forwarding;
-use super::packet_rules::Rules;
+use super::monitors::Monitors;
 use super::sysctls::{Needs, Sysctls};
+use super::tables::Tables;
 use super::wanted::{desired_table, served_here};
+use crate::member::events::Reporter;
 use crate::support::wake;
 
 /// The loads of the real servers when the kernel was last read.
@@ -50,26 +51,19 @@ pub(crate) struct VirtualServers {
     drains: Drains,
     table: Table,
     loads: watch::Sender<Loads>,
-    /// The failures of the last reconcile, so that each is logged only once.
-    logged_failures: BTreeMap<Key, String>,
-    logged_global_error: Option<String>,
-    logged_sysctl_warnings: Vec<String>,
+    log: ErrorLog,
     sysctls: Sysctls,
     takeovers: Takeovers,
     sloppy_tcp_until: Option<BootNanos>,
     awaits_clients_until: Option<BootNanos>,
-    rules: Rules,
-    refusals: RefusalTable,
+    tables: Tables,
     swallowed_syns: SwallowedSyns,
     /// To the balanced-lists thread: the connections that were ended.
     ended: mpsc::Sender<Vec<ClientConnection>>,
     /// Groups that can't be served in full.
     failures: ServiceFailures,
     forwarding: Forwarding,
-    replies: ReplyMonitor,
-    /// The services whose connections get no replies.
-    unanswered: Vec<Key>,
-    handshakes: HandshakeMonitor,
+    monitors: Monitors,
     /// A configuration, and the groups that have virtual servers in it.
     balanced_groups: (Arc<Config>, BTreeSet<GroupId>),
 }
@@ -81,19 +75,17 @@ impl VirtualServers {
         path: &Path,
         loads: watch::Sender<Loads>,
         ended: mpsc::Sender<Vec<ClientConnection>>,
+        reporter: Reporter,
     ) -> std::io::Result<Self> {
         Ok(Self {
             node,
             loads,
-            logged_failures: BTreeMap::new(),
-            logged_global_error: None,
-            logged_sysctl_warnings: Vec::new(),
+            log: ErrorLog::default(),
             sysctls: Sysctls::default(),
             takeovers: Takeovers::default(),
             sloppy_tcp_until: None,
             awaits_clients_until: None,
-            rules: Rules::default(),
-            refusals: RefusalTable::default(),
+            tables: Tables::new(reporter, ended.clone()),
             swallowed_syns: SwallowedSyns::default(),
             ended,
             journal: ServiceRecord::open(path)?,
@@ -103,9 +95,7 @@ impl VirtualServers {
             table: Table::new(),
             failures: ServiceFailures::default(),
             forwarding: Forwarding::default(),
-            replies: ReplyMonitor::default(),
-            unanswered: Vec::new(),
-            handshakes: HandshakeMonitor::default(),
+            monitors: Monitors::default(),
             balanced_groups: Default::default(),
         })
     }
@@ -115,7 +105,8 @@ impl VirtualServers {
         config.virtual_servers.is_empty()
             && config.global.lvs_sync_daemon.is_none()
             && self.journal.keys().is_empty()
-            && !(self.journal.has(Owned::SyncDaemon) || self.journal.has(Owned::RuleTable))
+            && !self.journal.has(Owned::SyncDaemon)
+            && self.tables.rules.is_empty()
     }
 
     /// Programs the rules beside the balancer, if they have changed or `is_periodic`. Returns whether
@@ -125,10 +116,11 @@ impl VirtualServers {
         // nftables balancer goes on translating by itself.
         let is_draining = self.is_ipvs() && !self.table.is_empty() && !self.drains.is_empty();
         if is_periodic && !is_draining {
-            self.rules.end_drains();
+            self.tables.rules.end_drains();
         }
         let has_firewalld = self.forwarding.firewalld.is_running();
-        self.rules.reconcile(&desired.state, has_firewalld, is_periodic, &mut self.journal)
+        self.tables.prepare(&desired.state, &mut self.journal);
+        self.tables.rules.reconcile(&desired.state, has_firewalld, is_periodic)
     }
 
     /// Notes the leases that have opened or closed since `before`.
@@ -158,7 +150,7 @@ impl VirtualServers {
             || !(Arc::ptr_eq(&state.config, &old.config)
                 || state.config.has_same_dependencies(&old.config))
             || state.groups != old.groups
-            || (state.config.global.lvs_sync_daemon.is_some()
+            || ((self.is_nftables() || state.config.global.lvs_sync_daemon.is_some())
                 && synced_groups(state) != synced_groups(old))
             || state.members.contains_key(&self.node) != old.members.contains_key(&self.node)
             || desired.open.since(&before.open).any(|(group, ..)| self.has_services(state, *group))
@@ -172,10 +164,14 @@ impl VirtualServers {
         if names.is_empty() {
             return true;
         }
-        let served = served_here(self.node, desired);
+        let served = served_here(self.node, desired, self.is_nftables());
         let excerpt = state.config.excerpt(&names);
         let mut table = desired_table(&excerpt, desired, &served, health);
         table.retain(|key, service| self.table.get(key) != Some(service));
+        // Only `put` knows which services are withheld, and which await their clients.
+        if table.keys().any(|key| self.table.get(key).is_none_or(|known| known.awaits_clients)) {
+            return false;
+        }
         let is_done = table.is_empty()
             || self
                 .balancer
@@ -207,7 +203,16 @@ impl VirtualServers {
         let config = &state.config;
         // Forwarding can be checked for every group, held here or not.
         self.forwarding.poll(state);
-        let mut served = served_here(self.node, desired);
+        let is_serving = self.table.values().any(|service| !service.is_standby);
+        if self.has_fallen_back() && !is_serving && ipvs_module::is_loaded() {
+            // The next service gets the IPVS that has been loaded meanwhile.
+            self.balancer = None;
+        }
+        // A holder reports an error when it programs its services, and a standby by its probe.
+        if !config.virtual_servers.is_empty() && !synced_groups(state).is_empty() {
+            self.balancer = self.open_balancer(config).ok().map(|it| (config.global.dataplane, it));
+        }
+        let mut served = served_here(self.node, desired, self.is_nftables());
         // Retry rejected services of groups held elsewhere. The next `retire` removes them again.
         let tried = self.failures.due(&served, boot_now());
         served.extend(&tried);
@@ -226,14 +231,14 @@ impl VirtualServers {
             && config.global.lvs_sync_daemon.is_none()
             && !self.journal.has(Owned::SyncDaemon)
         {
-            self.logged_failures.clear();
-            self.logged_global_error = None;
+            self.log.handle_failures(Failures::new());
+            self.log.handle_global_error(None);
             self.loads.send_replace(Loads::default());
             BTreeMap::new()
         } else {
             // Write the journal first, so that the cleanup after a crash recognizes these services
             // as ours.
-            let all = self.journal.keys().iter().chain(self.table.keys()).copied().collect();
+            let all = self.journal.keys().iter().chain(self.recorded_keys()).copied().collect();
             let noted = self.journal.write(all).and_then(|()| {
                 let wanted = config.global.lvs_sync_daemon.is_some();
                 if wanted { self.journal.note(Owned::SyncDaemon, true) } else { Ok(()) }
@@ -249,9 +254,8 @@ impl VirtualServers {
         };
         self.failures.handle_reconcile(state, &served, failures, boot_now());
         self.table.retain(|_, service| !tried.contains(&service.group));
-        self.unanswered = self.replies.handle_loads(&self.table, &self.loads.borrow(), boot_now());
         let loads = self.loads.borrow().clone();
-        self.handshakes.handle_loads(&self.table, &loads, stuck_handshakes, boot_now());
+        self.monitors.handle_loads(&self.table, &loads);
     }
 
     /// Programs the table into the kernel. Returns the failures by group.
@@ -275,20 +279,34 @@ impl VirtualServers {
                 if unsynced.is_none() && sync.is_none() {
                     drop(self.journal.note(Owned::SyncDaemon, false));
                 }
-                self.log_global_error(unsynced.map(|why| format!("lvs_sync_daemon: {why}")));
-                self.log_failures(failures)
+                self.log.handle_global_error(unsynced.map(|why| format!("lvs_sync_daemon: {why}")));
+                let groups = self.by_group(&failures);
+                self.log.handle_failures(failures);
+                groups
             }
             Err(error) => {
                 let groups: BTreeSet<GroupId> =
                     self.table.values().map(|service| service.group).collect();
-                self.log_global_error(Some(format!("virtual servers: {error}")));
+                self.log.handle_global_error(Some(format!("virtual servers: {error}")));
                 groups.into_iter().map(|group| (group, error.to_string())).collect()
             }
         }
     }
 
-    /// Programs the table with the configured balancer, IPVS or nftables. Opening one balancer removes
-    /// our services from the other balancer. After an error, the balancer is closed.
+    /// Opens the configured balancer, IPVS or nftables, unless it is open. That removes our services
+    /// from the other balancer.
+    fn open_balancer(&mut self, config: &Config) -> Result<Balancer, BalancerError> {
+        let choice = config.global.dataplane;
+        if let Some((_, balancer)) = self.balancer.take().filter(|(is, _)| *is == choice) {
+            return Ok(balancer);
+        }
+        expiry::restore(&mut self.journal);
+        let end_sync =
+            self.journal.has(Owned::SyncDaemon) && config.global.lvs_sync_daemon.is_none();
+        Balancer::open_alone(choice, self.journal.keys(), end_sync)
+    }
+
+    /// Programs the table. After an error, the balancer is closed.
     fn pass(
         &mut self,
         config: &Config,
@@ -297,21 +315,12 @@ impl VirtualServers {
     ) -> Result<PassResult, BalancerError> {
         let choice = config.global.dataplane;
         let end_sync = self.journal.has(Owned::SyncDaemon) && sync.is_none();
-        let mut balancer = match self.balancer.take().filter(|(is, _)| *is == choice) {
-            Some((_, balancer)) => balancer,
-            None => {
-                expiry::restore(&mut self.journal);
-                Balancer::open_alone(choice, self.journal.keys(), end_sync)?
-            }
-        };
+        let mut balancer = self.open_balancer(config)?;
         if let Balancer::Ipvs(ipvs) = &mut balancer {
             let is_allowed = config.global.expire_nodest_conn.unwrap_or(true);
             let expiring = if is_allowed { open } else { &BTreeSet::new() };
             let warnings = ipvs.set_expiry(&self.table, expiring, &mut self.journal)?;
-            for new in warnings.iter().filter(|why| !self.logged_sysctl_warnings.contains(why)) {
-                tracing::warn!("{new}");
-            }
-            self.logged_sysctl_warnings = warnings;
+            self.log.handle_sysctl_warnings(warnings);
         }
         let services = DesiredServices {
             table: &self.table,
@@ -349,9 +358,27 @@ impl VirtualServers {
         }
     }
 
-    /// Helps repeated SYNs to another real server. Call it after the services are programmed.
-    pub(crate) fn redirect_syns(&mut self) {
-        self.refusals.reconcile(&self.table, &mut self.journal);
+    /// Waits until any program has changed the nftables ruleset.
+    pub(crate) async fn ruleset_changed(&self) {
+        self.tables.changed().await;
+    }
+
+    /// Returns whether that change takes a full reconcile to repair.
+    pub(crate) fn handle_ruleset_change(&mut self) -> bool {
+        self.tables.handle_change(self.balancer.as_mut().map(|(_, balancer)| balancer))
+    }
+
+    /// Does what no takeover waits for. Call it after services are programmed or removed.
+    pub(crate) fn follow_up(&mut self, desired: &Desired) {
+        let mut balancer = self.balancer.as_mut().map(|(_, balancer)| balancer);
+        self.tables.report_repairs(desired, balancer.as_deref_mut());
+        let has_firewalld = self.forwarding.firewalld.is_running();
+        self.tables.put_side_tables(
+            &desired.state,
+            &self.table,
+            balancer.as_deref(),
+            has_firewalld,
+        );
         let is_tracked = self.sysctls.needs(IpvsSysctl::CONNTRACK);
         let tracked = if is_tracked { &self.table } else { &Table::new() };
         self.swallowed_syns.reconcile(tracked);
@@ -359,7 +386,7 @@ impl VirtualServers {
 
     fn switch_sysctls_on(&mut self, desired: &Desired, has_others: bool, failures: &mut Failures) {
         let is_ipvs = self.is_ipvs();
-        let source_nat_groups = self.rules.source_nat_groups(&desired.state);
+        let source_nat_groups = self.tables.rules.source_nat_groups(&desired.state);
         let needs = Needs {
             desired,
             table: &self.table,
@@ -377,33 +404,24 @@ impl VirtualServers {
         matches!(self.balancer, Some((_, Balancer::Ipvs(_))))
     }
 
+    fn is_nftables(&self) -> bool {
+        matches!(self.balancer, Some((_, Balancer::Nftables(_))))
+    }
+
+    /// A cleanup removes these from IPVS too, where a standby may have keepalived's services.
+    fn recorded_keys(&self) -> impl Iterator<Item = &Key> {
+        let recorded = self.table.iter().filter(|(_, it)| !(it.is_standby && self.is_nftables()));
+        recorded.map(|(key, _)| key)
+    }
+
     fn has_fallen_back(&self) -> bool {
         matches!(self.balancer, Some((Dataplane::Auto, Balancer::Nftables(_))))
     }
 
-    /// Logs an error that affects all services, once.
-    fn log_global_error(&mut self, why: Option<String>) {
-        if let Some(why) =
-            why.as_ref().filter(|why| self.logged_global_error.as_ref() != Some(*why))
-        {
-            tracing::error!("{why}");
-        }
-        self.logged_global_error = why;
-    }
-
-    /// Logs the new failures, and returns the first failure of each group.
-    fn log_failures(&mut self, failures: Failures) -> BTreeMap<GroupId, String> {
-        let mut groups = BTreeMap::new();
-        for (key, why) in &failures {
-            if self.logged_failures.get(key) != Some(why) {
-                tracing::error!("{key} can't be served: {why}");
-            }
-            if let Some(service) = self.table.get(key) {
-                groups.entry(service.group).or_insert_with(|| format!("{key}: {why}"));
-            }
-        }
-        self.logged_failures = failures;
-        groups
+    /// The first failure of each group.
+    fn by_group(&self, failures: &Failures) -> BTreeMap<GroupId, String> {
+        let named = |(key, why)| Some((self.table.get(key)?.group, format!("{key}: {why}")));
+        failures.iter().rev().filter_map(named).collect()
     }
 
     /// Removes the services that no open group needs. Call it after their addresses are unbound.
@@ -427,13 +445,9 @@ impl VirtualServers {
         };
         if self.table.is_empty() {
             self.sysctls = Sysctls::default();
-            // The next service gets an IPVS that has been loaded meanwhile.
-            if self.has_fallen_back() && ipvs_module::is_loaded() {
-                self.balancer = None;
-            }
         }
         self.sysctls.restore(&mut self.journal);
-        let noted = self.table.keys().chain(left.keys()).copied().collect();
+        let noted = self.recorded_keys().chain(left.keys()).copied().collect();
         if let Err(error) = self.journal.write(noted) {
             tracing::debug!(%error, "can't update the list of virtual servers on disk");
         }
@@ -452,22 +466,23 @@ impl VirtualServers {
         sync_pace::reconcile(false, &mut self.journal);
         self.table.clear();
         self.retire();
-        RuleTable::clear(&mut self.journal);
-        std::mem::take(&mut self.refusals).clear(&mut self.journal);
+        self.clear_tables();
+    }
+
+    pub(crate) fn clear_tables(&mut self) {
+        self.tables.clear(&mut self.journal);
     }
 
     /// The groups with a NAT service whose connections get no replies.
     pub(crate) fn unanswered(&self) -> BTreeMap<GroupId, Problem> {
-        let problems = self.unanswered.iter().filter_map(|key| {
-            let service = self.table.get(key)?;
-            Some((service.group, self.forwarding.explain_silence(*key, service, self.is_ipvs())))
-        });
-        problems.collect()
+        let explain =
+            |key, service: &_| self.forwarding.explain_silence(key, service, self.is_ipvs());
+        self.monitors.unanswered(&self.table, explain)
     }
 
     /// The groups with a DR or TUN real server that lacks a VIP.
     pub(crate) fn without_vip(&self) -> BTreeMap<GroupId, Problem> {
-        self.handshakes.problems()
+        self.monitors.without_vip()
     }
 
     pub(crate) fn barred(&self, config: &Config) -> BarredInstances {
@@ -476,11 +491,10 @@ impl VirtualServers {
 
     /// Groups that can't be served in full, and why.
     pub(crate) fn impaired(&self) -> impl Iterator<Item = (GroupId, &str)> {
-        self.failures.list().chain(self.forwarding.groups()).chain(self.rules.failures())
+        self.failures.list().chain(self.forwarding.groups()).chain(self.tables.rules.failures())
     }
 }
 
 fn drain_for(config: &Config) -> Duration {
-    let set = config.global.drain_timeout_ms;
-    set.map_or(DRAIN_FOR, |ms| Duration::from_millis(ms.into()))
+    config.global.drain_timeout_ms.map_or(DRAIN_FOR, |ms| Duration::from_millis(ms.into()))
 }

@@ -1,0 +1,196 @@
+//! Reads and writes the objects of nftables' family `inet` as the kernel encodes them.
+//!
+//! The attributes stay bytes, so an object can be written back whatever expressions it has.
+
+use std::io;
+
+use netlink_packet_core::{
+    DefaultNla, Emitable, NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP, NLM_F_REQUEST,
+    NLMSG_DONE, NLMSG_ERROR, NetlinkBuffer, NetlinkHeader, NlasIterator,
+};
+use netlink_sys::Socket;
+use netlink_sys::protocols::NETLINK_NETFILTER;
+use nix::sys::socket::{setsockopt, sockopt};
+
+/// The first attribute of every kind of object is its table's name.
+pub(crate) const TABLE_NAME: u16 = 1;
+const GENERATION_ID: u16 = 1;
+
+/// The length of `struct nfgenmsg`, which precedes the attributes.
+const NETFILTER_HEADER: usize = 4;
+/// The kernel makes no longer part of a dump.
+const DATAGRAM_MAX: usize = 32 << 10;
+
+/// A request or an object: its `NFT_MSG_*` number, and its attributes.
+#[derive(Clone, Debug)]
+pub(crate) struct Message {
+    kind: libc::c_int,
+    attributes: Vec<u8>,
+}
+
+impl Message {
+    pub(crate) fn new(kind: libc::c_int, table: &str) -> Self {
+        Self { kind, attributes: Vec::new() }.with_text(TABLE_NAME, table)
+    }
+
+    pub(crate) fn with(mut self, attribute: u16, value: &[u8]) -> Self {
+        let attribute = DefaultNla::new(attribute, value.to_vec());
+        let start = self.attributes.len();
+        self.attributes.resize(start + attribute.buffer_len(), 0);
+        attribute.emit(&mut self.attributes[start..]);
+        self
+    }
+
+    pub(crate) fn with_text(self, attribute: u16, text: &str) -> Self {
+        self.with(attribute, &[text.as_bytes(), &[0]].concat())
+    }
+
+    /// The same object in another table, with only these other attributes.
+    pub(crate) fn moved_to(&self, table: &str, kept: &[u16]) -> Self {
+        let kept = attributes(&self.attributes).filter(|(kind, _)| kept.contains(kind));
+        kept.fold(Self::new(self.kind, table), |moved, (kind, value)| moved.with(kind, value))
+    }
+
+    pub(crate) fn get(&self, wanted: u16) -> Option<&[u8]> {
+        attribute(&self.attributes, wanted)
+    }
+
+    pub(crate) fn text(&self, attribute: u16) -> Option<&str> {
+        text(self.get(attribute)?)
+    }
+
+    fn emit(&self, flags: u16, bytes: &mut Vec<u8>) {
+        let kind = libc::NFNL_SUBSYS_NFTABLES << 8 | self.kind;
+        emit(kind, flags, [libc::NFPROTO_INET as u8, 0, 0, 0], &self.attributes, bytes);
+    }
+}
+
+pub(crate) fn attributes(bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+    NlasIterator::new(bytes).map_while(Result::ok).map(|found| {
+        let (kind, end) = (found.kind(), usize::from(found.length()));
+        (kind, &found.into_inner()[4..end])
+    })
+}
+
+pub(crate) fn attribute(bytes: &[u8], wanted: u16) -> Option<&[u8]> {
+    attributes(bytes).find_map(|(kind, value)| (kind == wanted).then_some(value))
+}
+
+pub(crate) fn text(value: &[u8]) -> Option<&str> {
+    std::ffi::CStr::from_bytes_until_nul(value).ok()?.to_str().ok()
+}
+
+/// A socket in the network namespace of the thread that opened it. Keep it, since closing one waits
+/// until the kernel has freed all deleted rules. The kernel answers before a request returns.
+#[derive(Debug)]
+pub(crate) struct NftSocket(Socket);
+
+impl NftSocket {
+    pub(crate) fn open() -> io::Result<Self> {
+        let socket = Socket::new(NETLINK_NETFILTER)?;
+        socket.set_non_blocking(true)?;
+        socket.set_cap_ack(true)?;
+        Ok(Self(socket))
+    }
+
+    /// A number that changes with each change of the ruleset, by any program.
+    pub(crate) fn generation(&self) -> io::Result<u32> {
+        let replies =
+            self.ask(&Message { kind: libc::NFT_MSG_GETGEN, attributes: Vec::new() }, 0)?;
+        let id = replies.first().and_then(|reply| reply.get(GENERATION_ID)?.try_into().ok());
+        id.map(u32::from_be_bytes).ok_or_else(|| io::Error::other("nftables has no generation"))
+    }
+
+    pub(crate) fn table(&self, name: &str) -> io::Result<Option<Message>> {
+        self.get(&Message::new(libc::NFT_MSG_GETTABLE, name))
+    }
+
+    /// The one object that `request` names, if it exists.
+    pub(crate) fn get(&self, request: &Message) -> io::Result<Option<Message>> {
+        match self.ask(request, NLM_F_ACK) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            found => Ok(found?.pop()),
+        }
+    }
+
+    /// The objects that `request` asks for, in its table. The kernel does not filter all kinds.
+    pub(crate) fn dump(&self, request: &Message) -> io::Result<Vec<Message>> {
+        let mut objects = self.ask(request, NLM_F_DUMP)?;
+        objects.retain(|object| object.get(TABLE_NAME) == request.get(TABLE_NAME));
+        Ok(objects)
+    }
+
+    /// Does all of `requests`, or none.
+    pub(crate) fn transact(&self, requests: &[Message]) -> io::Result<()> {
+        let [high, low] = (libc::NFNL_SUBSYS_NFTABLES as u16).to_be_bytes();
+        let mut bytes = Vec::new();
+        emit(libc::NFNL_MSG_BATCH_BEGIN, 0, [0, 0, high, low], &[], &mut bytes);
+        for request in requests {
+            let is_deletion = request.kind == libc::NFT_MSG_DELTABLE;
+            request.emit(if is_deletion { 0 } else { NLM_F_CREATE | NLM_F_APPEND }, &mut bytes);
+        }
+        emit(libc::NFNL_MSG_BATCH_END, 0, [0, 0, high, low], &[], &mut bytes);
+        // A container may not do that. Then only a batch that is too long fails.
+        let _ = setsockopt(&self.0, sockopt::SndBufForce, &bytes.len().max(DATAGRAM_MAX));
+        self.exchange(&bytes).map(drop)
+    }
+
+    fn ask(&self, request: &Message, flags: u16) -> io::Result<Vec<Message>> {
+        let mut bytes = Vec::new();
+        request.emit(flags, &mut bytes);
+        self.exchange(&bytes)
+    }
+
+    /// Reads all replies even after an error, or the next request would get them.
+    fn exchange(&self, request: &[u8]) -> io::Result<Vec<Message>> {
+        self.0.send(request, 0)?;
+        let mut replies = Vec::new();
+        let mut failure = None;
+        let mut datagram = Vec::with_capacity(DATAGRAM_MAX);
+        loop {
+            datagram.clear();
+            match self.0.recv(&mut datagram, 0) {
+                Ok(_) => failure = failure.or(parse(&datagram, &mut replies)),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => failure = Some(error),
+                Err(error) => return Err(error),
+            }
+        }
+        failure.map_or(Ok(replies), Err)
+    }
+}
+
+/// Adds the objects in a datagram to `replies`, and returns its first error.
+fn parse(mut datagram: &[u8], replies: &mut Vec<Message>) -> Option<io::Error> {
+    let mut failure = None;
+    while let Ok(reply) = NetlinkBuffer::new_checked(datagram) {
+        let payload = reply.payload();
+        if [NLMSG_ERROR, NLMSG_DONE].contains(&reply.message_type()) {
+            let code = payload.first_chunk().map_or(0, |code| i32::from_ne_bytes(*code));
+            failure = failure.or((code < 0).then(|| io::Error::from_raw_os_error(-code)));
+        } else if let Some(attributes) = payload.get(NETFILTER_HEADER..) {
+            let kind = (reply.message_type() & 0xff).into();
+            replies.push(Message { kind, attributes: attributes.to_vec() });
+        }
+        datagram =
+            datagram.get((reply.length() as usize).next_multiple_of(4)..).unwrap_or_default();
+    }
+    failure
+}
+
+fn emit(
+    kind: libc::c_int,
+    flags: u16,
+    netfilter_header: [u8; NETFILTER_HEADER],
+    attributes: &[u8],
+    bytes: &mut Vec<u8>,
+) {
+    let mut header = NetlinkHeader::default();
+    let (start, length) = (bytes.len(), header.buffer_len());
+    (header.message_type, header.flags) = (kind as u16, NLM_F_REQUEST | flags);
+    header.length = (length + NETFILTER_HEADER + attributes.len()) as u32;
+    bytes.resize(start + length, 0);
+    header.emit(&mut bytes[start..]);
+    bytes.extend_from_slice(&netfilter_header);
+    bytes.extend_from_slice(attributes);
+}

@@ -1,0 +1,147 @@
+//! This director's nftables tables beside the balancer, and the repair of all of them after another
+//! program has removed them, as a reload of the firewall does.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use leasehold_dataplane::balancer::clear_tables;
+use leasehold_dataplane::balancer::tables::{SideRules, SideTables};
+use leasehold_dataplane::capacity::needs_conntrack;
+use leasehold_dataplane::connections::tables::ConnectionTable;
+use leasehold_dataplane::connections::tickle::ClientConnection;
+use leasehold_dataplane::host::kernel_changes::KernelChanges;
+use leasehold_dataplane::service::{Table, closed_ports};
+use leasehold_dataplane::{Balancer, IpvsSysctl, Owned, ServiceRecord};
+use leasehold_node_core::host::tickles::{CONNECTIONS_MAX, ConnectionKind};
+use leasehold_node_core::lease::member::{Desired, synced_groups};
+use leasehold_raft::state::{EventKind, State};
+use tokio::sync::mpsc;
+
+use super::packet_rules::Rules;
+use crate::member::events::Reporter;
+
+/// After that, the clients that were found so far are not reset either.
+const LISTED_WITHIN: Duration = Duration::from_secs(30);
+
+pub(super) struct Tables {
+    pub(super) rules: Rules,
+    side: SideTables,
+    /// `None` without virtual servers, since subscribing loads the kernel's module.
+    changes: Option<KernelChanges>,
+    reporter: Reporter,
+    /// To the balanced-lists thread: the clients to tickle.
+    tickled: mpsc::Sender<Vec<ClientConnection>>,
+}
+
+impl Tables {
+    pub(super) fn new(reporter: Reporter, tickled: mpsc::Sender<Vec<ClientConnection>>) -> Self {
+        Self { rules: Rules::new(), side: SideTables::default(), changes: None, reporter, tickled }
+    }
+
+    /// Call this before any table is written for `state`.
+    pub(super) fn prepare(&mut self, state: &State, record: &mut ServiceRecord) {
+        if !state.config.virtual_servers.is_empty() && !record.has(Owned::Tables) {
+            record.note_or_warn(Owned::Tables, true);
+            self.changes = KernelChanges::of_nftables()
+                .inspect_err(|error| tracing::debug!(%error, "can't follow the nftables ruleset"))
+                .ok();
+            self.side.wake();
+        }
+    }
+
+    /// Waits until any program has changed the ruleset. Cancelling this loses nothing.
+    pub(super) async fn changed(&self) {
+        match &self.changes {
+            Some(changes) if changes.changed().await.is_ok() => {}
+            Some(_) | None => std::future::pending().await,
+        }
+    }
+
+    /// Returns whether a table is gone that takes a full reconcile to repair.
+    pub(super) fn handle_change(&mut self, balancer: Option<&mut Balancer>) -> bool {
+        let is_gone =
+            balancer.is_some_and(Balancer::handle_ruleset_change) | self.rules.table.is_disturbed();
+        // Otherwise the side tables wait for their turn.
+        if !is_gone {
+            self.side.wake();
+        }
+        is_gone
+    }
+
+    /// Call this after the `balancer` has got the `services`.
+    pub(super) fn put_side_tables(
+        &mut self,
+        state: &State,
+        services: &Table,
+        balancer: Option<&Balancer>,
+        has_firewalld: bool,
+    ) {
+        let mut wanted = SideRules {
+            hidden: services.values().filter_map(|service| service.hides_refusals_at).collect(),
+            ..SideRules::default()
+        };
+        match balancer {
+            Some(Balancer::Nftables(nftables)) => wanted.balanced = nftables.ports(),
+            Some(Balancer::Ipvs(_)) => wanted.closed = closed_ports(services),
+            None => {}
+        }
+        let is_ipvs = matches!(balancer, Some(Balancer::Ipvs(_)));
+        let ipvs_tracks = || has_firewalld || IpvsSysctl::CONNTRACK.is_on();
+        // Until the first takeover, the connections are keepalived's.
+        let is_tracked = !synced_groups(state).is_empty()
+            && (is_ipvs || !wanted.balanced.is_empty())
+            && needs_conntrack(&state.config, is_ipvs, ipvs_tracks);
+        wanted.tracked = is_tracked.then(|| state.config.clone());
+        self.side.put(wanted);
+    }
+
+    /// Leaves an event if a table has been repaired since the last call.
+    pub(super) fn report_repairs(&mut self, desired: &Desired, balancer: Option<&mut Balancer>) {
+        let has_balancer_table = matches!(balancer, Some(Balancer::Nftables(_)));
+        let is_repaired =
+            self.rules.table.take_repair() | balancer.is_some_and(Balancer::take_repair);
+        // The side tables are repaired a little later, which is no further event.
+        let is_alone = !has_balancer_table && self.rules.is_empty();
+        if !(is_repaired | (self.side.take_repair() && is_alone)) {
+            return;
+        }
+        self.side.wake();
+        let mut repair = "another program removed or changed the balancer's nftables rules, as a \
+                          reload of the firewall does, and they have been written again"
+            .to_owned();
+        if is_repaired && (self.rules.table.lacks_copy() || self.side.lacks_copy()) {
+            repair += "; open connections may have broken meanwhile";
+            self.tickle_clients(desired);
+        }
+        tracing::warn!("{repair}");
+        self.reporter.report(|node| EventKind::Repaired { node, repair });
+    }
+
+    /// Without NAT's hooks, this host has reset the real servers that sent something. A tickle makes
+    /// their clients find out, and does nothing to a connection that lives.
+    fn tickle_clients(&self, Desired { state, open, .. }: &Desired) {
+        let vips = open.values().flat_map(|plan| plan.vips());
+        let vips = BTreeSet::from_iter(vips.map(|vip| vip.address));
+        if vips.is_empty() || !ConnectionKind::Balanced.is_listed(state) {
+            return;
+        }
+        let (table, tickled) =
+            (ConnectionTable::of(state.config.global.dataplane), self.tickled.clone());
+        let list = move || match table.clients(&vips, CONNECTIONS_MAX, LISTED_WITHIN) {
+            Ok(clients) => drop(tickled.blocking_send(clients)),
+            Err(error) => {
+                tracing::warn!("the clients of broken connections are not reset: {error}")
+            }
+        };
+        if let Err(error) = std::thread::Builder::new().name("broken-scan".to_owned()).spawn(list) {
+            tracing::warn!(%error, "can't start a scan of balanced connections");
+        }
+    }
+
+    /// Removes all tables, also those that an earlier run or a saved ruleset has left.
+    pub(super) fn clear(&mut self, record: &mut ServiceRecord) {
+        std::mem::take(&mut self.side).stop();
+        (self.rules, self.changes) = (Rules::new(), None);
+        clear_tables(record);
+    }
+}
