@@ -5,7 +5,7 @@ set -eu
 leasehold=$1 unit=$2 limits=/proc/sys/net/netfilter/nf_conntrack
 trap 'tail -n 20 /run/log; head -n 1 /proc/net/ip_vs; cat ${limits}_max ${limits}_buckets' EXIT
 
-soon() { for _ in $(seq 240); do "$@" && return; sleep 0.5; done; echo "failed: $*"; return 1; }
+soon() { for _ in $(seq 120); do "$@" && return; sleep 0.5; done; echo "failed: $*"; return 1; }
 has_buckets() { grep -qs "size=$1)" /proc/net/ip_vs; }
 configure() {
     cat >/etc/leasehold/cluster.toml <<END

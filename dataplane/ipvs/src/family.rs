@@ -1,6 +1,7 @@
 //! Looks up the generic netlink family ID of IPVS, and loads the IPVS module.
 
 use std::io::Read;
+use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::sync_channel;
 use std::thread;
@@ -27,22 +28,23 @@ const DEFAULT_TABLE_BITS: u8 = 18;
 /// How long loading the module may take.
 const LIMIT: Duration = Duration::from_secs(5);
 
-/// Looks up the IPVS family ID, and loads the module if the family is missing.
+/// Looks up the IPVS family ID. Loads the module first, since the lookup may make the kernel load it
+/// with a small table.
 pub(crate) fn resolve(channel: &mut Channel) -> Result<u16, Error> {
-    if let Some(id) = look_up(channel)? {
-        return Ok(id);
+    if !Path::new("/proc/net/ip_vs").exists() {
+        load();
     }
-    // The kernel autoloads a family's module by an alias, which `ip_vs` lacks. If `modprobe` or the
-    // module is missing, the second lookup fails.
-    load();
     look_up(channel)?.ok_or(Error::NoIpvs)
 }
 
 /// Loads the module. Options on the command line would override those of the operator's files.
 fn load() {
-    let has_size = modprobe(&["--show-depends", MODULE]).contains(TABLE_BITS);
-    let size = format!("{TABLE_BITS}{DEFAULT_TABLE_BITS}");
-    modprobe(&[MODULE, &size][..if has_size { 1 } else { 2 }]);
+    let commands = modprobe(&["--show-depends", MODULE]);
+    if commands.contains(TABLE_BITS) {
+        modprobe(&[MODULE]);
+    } else if !commands.is_empty() {
+        modprobe(&[MODULE, &format!("{TABLE_BITS}{DEFAULT_TABLE_BITS}")]);
+    }
 }
 
 /// Runs `modprobe` with a timeout, and returns its output.

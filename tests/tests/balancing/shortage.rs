@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan};
 use leasehold_lab::peers::nginx::Nginx;
-use leasehold_lab::site::{LATER, NatSite, plan};
-use leasehold_lab::vm::{Job, inside, with_module};
+use leasehold_lab::site::{LATER, NatSite, plan, table};
+use leasehold_lab::vm::{Job, Kernel, inside, with_module_in};
 use leasehold_lab::{Host, Result, find_binary, until};
 use leasehold_tests::http::wait_for_metric;
 use leasehold_tests::root;
@@ -179,6 +179,7 @@ fn use_ports(site: &NatSite, ports: std::ops::Range<u32>) -> Result<()> {
     write_entries(director(site), &entries)
 }
 
+#[test]
 fn a_full_table_hides_no_change_and_takes_no_server_out() -> Result<()> {
     let (mut site, mut responders) = start(&CHECKS)?;
     site.back.isolate(&site.real[2].host)?;
@@ -204,13 +205,18 @@ fn a_full_table_hides_no_change_and_takes_no_server_out() -> Result<()> {
 }
 
 #[test]
-fn a_full_table_hides_no_change_and_takes_no_server_out_with_the_default_dataplane() -> Result<()> {
-    a_full_table_hides_no_change_and_takes_no_server_out()
-}
-
-#[test]
-fn a_full_table_hides_no_change_and_takes_no_server_out_with_ipvs() -> Result<()> {
-    with_module("ip_vs", a_full_table_hides_no_change_and_takes_no_server_out)
+fn a_full_table_takes_only_a_dead_server_out_with_ipvs() -> Result<()> {
+    with_module_in(Kernel::Emulated, "ip_vs", || {
+        let (mut site, _responders) = start(&[r#"type = "tcp", delay_loop_ms = 2000"#])?;
+        until("the services", LATER, || {
+            table(&site.cluster, 0).ok().filter(|rows| rows.len() == 8)
+        })?;
+        fill_table(director(&site))?;
+        wait_for_problem(&site.cluster, 0, "is full, so it drops new connections")?;
+        site.real[1].stop();
+        wait_for(&site.cluster, 1, "/state", &["down"])?;
+        assert_never_down(&site.cluster, &["10.9.0.1:80", "[fd09::1]", "10.9.0.3:80", "[fd09::3]"])
+    })
 }
 
 #[test]

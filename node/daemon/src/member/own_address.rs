@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 
 use anyhow::{Context, bail};
+use leasehold_dataplane::connections::usage::lacks_descriptors;
 use leasehold_model::Problem;
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
@@ -41,7 +42,11 @@ pub fn missing_ip(listen: &str) -> Option<IpAddr> {
     let wanted: Vec<IpAddr> = resolve(listen).ok()?.iter().map(SocketAddr::ip).collect();
     let own = own_addresses();
     let here = |ip: &IpAddr| ip.is_loopback() || own.contains(ip);
-    if wanted.iter().any(here) { None } else { wanted.first().copied() }
+    if wanted.iter().any(here) || (own.is_empty() && lacks_descriptors()) {
+        None
+    } else {
+        wanted.first().copied()
+    }
 }
 
 /// Fails if this machine does not have the address of `listen`.
