@@ -5,7 +5,7 @@ set -eu
 leasehold=$1 unit=$2 limits=/proc/sys/net/netfilter/nf_conntrack
 trap 'tail -n 20 /run/log; head -n 1 /proc/net/ip_vs; cat ${limits}_max ${limits}_buckets' EXIT
 
-soon() { for _ in $(seq 120); do "$@" && return; sleep 0.5; done; echo "failed: $*"; return 1; }
+soon() { for _ in $(seq 60); do "$@" && return; sleep 0.5; done; echo "failed: $*"; return 1; }
 has_buckets() { grep -qs "size=$1)" /proc/net/ip_vs; }
 configure() {
     cat >/etc/leasehold/cluster.toml <<END
@@ -20,8 +20,7 @@ interface = "eth0"
 virtual_ipaddress = ["192.168.1.100/24"]
 [[virtual_server]]
 address = "192.168.1.100:80"
-source_nat = true
-real_server = ["192.168.1.9:80"]
+real_server = ["192.168.1.9:80", "192.168.1.8:$2"]
 END
 }
 
@@ -42,14 +41,18 @@ ip link set eth1 up
 ip address add 192.168.1.1/24 dev eth0
 echo 1 >/proc/sys/net/ipv4/ip_forward
 before=$(cat ${limits}_max)
-configure false
+configure false 80
 "$leasehold" secret create
 "$leasehold" run >/run/log 2>&1 &
 soon has_buckets 262144
-soon "$leasehold" wait --timeout 10s
+"$leasehold" wait --timeout 60s
+echo 1 >/proc/sys/net/ipv4/vs/conntrack
+configure false 81
+"$leasehold" reload
+soon grep -q ':0051 ' /proc/net/ip_vs
 [ "$(cat ${limits}_max)" = "$before" ]
 
-configure true
+configure true 81
 "$leasehold" reload
 soon grep -q 'raised net.netfilter.nf_conntrack_max' /run/log
 wanted=$(awk '/^MemTotal/ { print int($2 / 8) }' /proc/meminfo)

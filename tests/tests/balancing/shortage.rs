@@ -10,7 +10,7 @@ use leasehold_lab::cluster::{Cluster, Plan};
 use leasehold_lab::peers::nginx::Nginx;
 use leasehold_lab::site::{LATER, NatSite, plan, table};
 use leasehold_lab::vm::{Job, Kernel, inside, with_module_in};
-use leasehold_lab::{Host, Result, find_binary, until};
+use leasehold_lab::{Host, Result, Scratch, find_binary, until};
 use leasehold_tests::http::wait_for_metric;
 use leasehold_tests::root;
 
@@ -138,7 +138,10 @@ fn write_entries(host: &Host, entries: &str) -> Result<()> {
         let words = Vec::from_iter(["-D", "-p"].into_iter().chain(protocol.split(' ')));
         drop(host.run("conntrack", &words));
     }
-    if let Err(error) = host.feed("conntrack", &["--load-file", "-"], entries) {
+    let scratch = Scratch::new()?;
+    let file = scratch.join("entries");
+    std::fs::write(&file, entries).expect("a file");
+    if let Err(error) = host.run("conntrack", &["--load-file", &file.display().to_string()]) {
         assert!(error.to_string().contains("not enough memory"), "{error}");
     }
     host.run("nft", &["delete", "table", "inet", "pause"]).map(drop)
