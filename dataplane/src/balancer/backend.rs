@@ -72,8 +72,8 @@ pub fn clear(record: &Path) -> Result<(), BalancerError> {
     Ok(())
 }
 
-/// Removes our nftables tables. The `record` does not know those from a saved ruleset, but they need
-/// conntrack. Without either, the kernel need not load nftables just to answer.
+/// Removes our nftables tables. The `record` does not know those from a saved ruleset, but any that
+/// translate need conntrack. Without either, the kernel need not load nftables just to answer.
 pub fn clear_tables(record: &mut ServiceRecord) {
     if record.has(Owned::Tables) || has_conntrack() {
         tables::delete_all();

@@ -120,7 +120,7 @@ impl Nftables {
 
     /// Whether another program has removed or replaced the table. This is quick.
     pub(crate) fn is_disturbed(&mut self) -> bool {
-        !self.table.is_in_place() && self.table.is_disturbed()
+        self.table.verify_quickly()
     }
 
     /// Whether the table was written anew since the last call, after another program's change.

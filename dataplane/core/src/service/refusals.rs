@@ -98,7 +98,8 @@ pub fn closed_table(closed: &[PortSet]) -> Contents {
     if !closed.is_empty() {
         let mut lookups = PortLookups::default();
         closed.iter().for_each(|ports| lookups.insert(ports, "goto refuse"));
-        let rules = lookups.rules("", "vmap").collect();
+        // IPVS gives a packet with the operator's mark to the service of that mark.
+        let rules = lookups.rules("meta mark 0", "vmap").collect();
         contents.add_base_chain("input", "filter hook input priority 96", rules);
         let refuse = "tcp flags & (syn | ack) == syn reject with tcp reset";
         contents.add_chain("refuse", vec![refuse.to_owned()]);

@@ -3,7 +3,7 @@
 //! With the kernel's timeouts, 2,200 new connections a second fill its usual table, and a small SYN
 //! flood uses up a real server's source ports. The host's other connections keep those timeouts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_model::{Config, Protocol, ServiceMatch, VirtualServer};
 
@@ -26,13 +26,16 @@ const SOURCE_NAT: Policy = ("timeouts-source-nat", 65);
 
 /// The table for the TCP services with NAT; empty if there are none. It switches conntrack on.
 ///
-/// Deleting an object would take it from its connections, so the table always has both.
+/// It has only the objects in use: to delete one, as a flush of the ruleset does, the kernel walks all
+/// entries, and the repair of our tables waits for that.
 #[must_use]
 pub fn timeout_table(config: &Config) -> Contents {
     let mut lookups = PortLookups::default();
+    let mut policies = BTreeSet::new();
     let mut marks = BTreeMap::new();
     for server in config.virtual_servers.iter().filter(|server| has_nat(server)) {
-        let (name, _) = if server.has_source_nat() { SOURCE_NAT } else { NAT };
+        let policy @ (name, _) = if server.has_source_nat() { SOURCE_NAT } else { NAT };
+        policies.insert(policy);
         let verdict = format!("goto {name}");
         for at in config.service_matches(server) {
             match at {
@@ -56,7 +59,7 @@ pub fn timeout_table(config: &Config) -> Contents {
     }
     // After the operator's marks, and before the destination is translated.
     contents.add_base_chain("prerouting", "filter hook prerouting priority -101", rules);
-    for (name, closed_s) in [NAT, SOURCE_NAT] {
+    for (name, closed_s) in policies {
         let policy =
             format!("syn_sent: {HANDSHAKE_S}, syn_recv: {HANDSHAKE_S}, time_wait: {closed_s}");
         contents.add_object("ct timeout", name, format!("protocol tcp\npolicy = {{ {policy} }}"));

@@ -7,13 +7,12 @@ use std::io;
 use leasehold_dataplane_core::service::{Change, Contents};
 
 use super::program::{NftError, nft};
-use super::rules::{self, Rule};
+use super::rules::{self, CHAIN_NAME, Rule};
 use crate::netlink::nftables::{Message, NftSocket};
 
 // From `linux/netfilter/nf_tables.h`.
 const TABLE_FLAGS: u16 = 2;
 const TABLE_HANDLE: u16 = 4;
-const CHAIN_NAME: u16 = 3;
 const CHAIN_POLICY: u16 = 5;
 const DROP: &[u8] = &[0; 4];
 
@@ -117,6 +116,24 @@ impl OwnTable {
 
     pub(crate) fn is_disturbed(&self) -> bool {
         matches!(self.state, State::Disturbed)
+    }
+
+    /// Returns whether the table is disturbed. It reads only the base chains, which a flush of the
+    /// table and a saved copy that is loaded on top of it both change.
+    pub(crate) fn verify_quickly(&mut self) -> bool {
+        if self.needs_verifying()
+            && self.is_in_place()
+            && let State::Written(written) = &self.state
+        {
+            let differs = |chain: &String| {
+                let rules = self.rules(Some(chain));
+                rules.is_ok_and(|rules| digests(&rules).get(chain) != written.chains.get(chain))
+            };
+            if written.base_chains.iter().any(differs) {
+                self.state = State::Disturbed;
+            }
+        }
+        self.is_disturbed()
     }
 
     /// Whether the ruleset has changed since the table was last found as written.

@@ -9,8 +9,10 @@
 
 use std::io;
 
+use leasehold_dataplane_core::service::Contents;
+
 use super::program::{NftError, nft};
-use super::rules::{RULE_CHAIN, RULE_EXPRESSIONS, RULE_USER_DATA};
+use super::rules::{CHAIN_NAME, RULE_CHAIN, RULE_EXPRESSIONS, RULE_USER_DATA};
 use crate::netlink::nftables::{Message, NftSocket};
 
 // From `linux/netfilter/nf_tables.h`. The kernel refuses some of the other attributes that it dumps.
@@ -49,14 +51,21 @@ impl OwnedCopy {
         Ok(copy)
     }
 
-    /// Replaces the copy's contents with those of the original, in one transaction. `is_complete` is
+    /// Replaces the copy's rules with those of the original, which has `contents`, in one transaction. `is_complete` is
     /// asked once the original has been read.
-    pub(super) fn update(&self, is_complete: impl FnOnce() -> bool) -> io::Result<()> {
+    pub(super) fn update(
+        &self,
+        contents: &Contents,
+        is_complete: impl FnOnce() -> bool,
+    ) -> io::Result<()> {
         let Self { original, name, socket } = self;
         let dump = |kind| socket.dump(&Message::new(kind, original));
         let mut requests = vec![Message::new(libc::NFT_MSG_DELTABLE, name), self.creation()];
-        let chains = dump(libc::NFT_MSG_GETCHAIN)?;
-        requests.extend(chains.iter().map(|chain| chain.moved_to(name, &CHAIN)));
+        // A dump would have the chains of all tables.
+        for chain in contents.chains() {
+            let ask = Message::new(libc::NFT_MSG_GETCHAIN, original).with_text(CHAIN_NAME, chain);
+            requests.extend(socket.get(&ask)?.map(|chain| chain.moved_to(name, &CHAIN)));
+        }
         for (set, id) in dump(libc::NFT_MSG_GETSET)?.iter().zip(1_u32..) {
             requests.push(set.moved_to(name, &SET).with(SET_ID, &id.to_be_bytes()));
             let ask = Message::new(libc::NFT_MSG_GETSETELEM, original);

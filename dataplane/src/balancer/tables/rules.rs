@@ -6,6 +6,7 @@ use std::io;
 use crate::netlink::nftables::{Message, NftSocket, attribute, attributes, text};
 
 // From `linux/netfilter/nf_tables.h`.
+pub(super) const CHAIN_NAME: u16 = 3;
 pub(super) const RULE_CHAIN: u16 = 2;
 const RULE_HANDLE: u16 = 3;
 pub(super) const RULE_EXPRESSIONS: u16 = 4;

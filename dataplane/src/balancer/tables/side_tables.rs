@@ -66,21 +66,21 @@ struct Findings {
 }
 
 impl SideTables {
+    #[must_use]
+    pub fn wanted(&self) -> SideRules {
+        self.wanted.borrow().clone()
+    }
+
     /// Does not wait for `nft`. Call it after the balancer has got the services.
     pub fn put(&mut self, wanted: SideRules) {
         if wanted == *self.wanted.borrow() {
             return;
         }
         let before = self.wanted.send_replace(wanted);
-        // These tables turn clients away, so they must not outlast their reason while `nft` hangs.
-        let wanted = self.wanted.borrow();
-        if !before.closed.is_empty() && before.closed != wanted.closed {
+        // This table turns clients away, so it must not outlast its reason while `nft` hangs.
+        if !before.closed.is_empty() && before.closed != self.wanted.borrow().closed {
             delete(&[CLOSED]);
         }
-        if !before.balanced.is_empty() && wanted.balanced.is_empty() {
-            delete(&[RELOAD]);
-        }
-        drop(wanted);
         self.wake();
     }
 
@@ -164,9 +164,15 @@ fn tables() -> [SideTable; NAMES.len()] {
         failure: None,
     };
     [
+        // First, since it drops clients once the balancer's table is no longer wanted.
+        side(
+            WholeTable::with_copy(RELOAD),
+            (|rules| reload_table(&rules.balanced)) as fn(&SideRules) -> Contents,
+            "a reload of the firewall may break balanced connections",
+        ),
         side(
             WholeTable::new(CLOSED),
-            (|rules| closed_table(&rules.closed)) as fn(&SideRules) -> Contents,
+            |rules| closed_table(&rules.closed),
             "without a usable real server, some clients wait for seconds until they are refused",
         ),
         side(
@@ -178,11 +184,6 @@ fn tables() -> [SideTable; NAMES.len()] {
             WholeTable::new(TIMEOUTS),
             |rules| rules.tracked.as_deref().map(timeout_table).unwrap_or_default(),
             "conntrack keeps closed connections for two minutes, which limits the rate of new ones",
-        ),
-        side(
-            WholeTable::with_copy(RELOAD),
-            |rules| reload_table(&rules.balanced),
-            "a reload of the firewall may break balanced connections",
         ),
     ]
 }

@@ -1,10 +1,14 @@
 //! A table whose wanted contents are always given whole.
 
+use std::time::{Duration, Instant};
+
 use leasehold_dataplane_core::service::{Change, Contents};
 
 use super::own_table::{OwnTable, delete};
 use super::owned_copy::OwnedCopy;
 use super::program::NftError;
+
+const COPY_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub struct WholeTable {
@@ -13,6 +17,8 @@ pub struct WholeTable {
     table: Option<OwnTable>,
     written: Contents,
     copying: Copying,
+    /// A kernel without owned tables fails every attempt.
+    has_logged_failure: bool,
 }
 
 #[derive(Debug)]
@@ -21,13 +27,18 @@ enum Copying {
     /// Holds the copy of earlier contents, if there is one.
     Due(Option<OwnedCopy>),
     Done(OwnedCopy),
-    /// It is tried again when the contents change.
-    Failed,
+    Failed(Instant),
 }
 
 impl WholeTable {
     pub(super) fn new(name: &'static str) -> Self {
-        Self { name, table: None, written: Contents::default(), copying: Copying::Unwanted }
+        Self {
+            name,
+            table: None,
+            written: Contents::default(),
+            copying: Copying::Unwanted,
+            has_logged_failure: false,
+        }
     }
 
     /// A table that also gets a copy which no flush of the ruleset removes.
@@ -55,12 +66,12 @@ impl WholeTable {
             None => self.table.insert(OwnTable::open(self.name)?),
         };
         if *contents != self.written {
-            self.copying = match std::mem::replace(&mut self.copying, Copying::Failed) {
+            self.copying = match std::mem::replace(&mut self.copying, Copying::Unwanted) {
                 Copying::Unwanted => Copying::Unwanted,
                 Copying::Done(copy) | Copying::Due(Some(copy)) if !contents.is_empty() => {
                     Copying::Due(Some(copy))
                 }
-                Copying::Done(_) | Copying::Due(_) | Copying::Failed => Copying::Due(None),
+                Copying::Done(_) | Copying::Due(_) | Copying::Failed(_) => Copying::Due(None),
             };
         }
         if table.is_in_place() && table.needs_verifying() {
@@ -79,6 +90,9 @@ impl WholeTable {
     }
 
     fn copy(&mut self) {
+        if matches!(self.copying, Copying::Failed(at) if at.elapsed() >= COPY_RETRY_INTERVAL) {
+            self.copying = Copying::Due(None);
+        }
         let (Copying::Due(earlier), Some(table)) = (&mut self.copying, &mut self.table) else {
             return;
         };
@@ -86,7 +100,7 @@ impl WholeTable {
             return;
         }
         let copy = earlier.take().map_or_else(|| OwnedCopy::open(self.name), Ok);
-        let outcome = copy.map(|copy| (copy.update(|| table.is_in_place()), copy));
+        let outcome = copy.map(|copy| (copy.update(&self.written, || table.is_in_place()), copy));
         self.copying = match outcome {
             // The repair of the table is followed by another attempt.
             Ok((_, copy)) if !table.is_in_place() => Copying::Due(Some(copy)),
@@ -96,24 +110,26 @@ impl WholeTable {
         };
     }
 
-    fn give_up(&self, error: &dyn std::error::Error) -> Copying {
-        tracing::info!(
-            "a reload of the firewall may break balanced connections, because the nftables table {} \
-             can't have an owned copy: {error}",
-            self.name
-        );
-        Copying::Failed
+    fn give_up(&mut self, error: &dyn std::error::Error) -> Copying {
+        if !std::mem::replace(&mut self.has_logged_failure, true) {
+            tracing::info!(
+                "a reload of the firewall may break balanced connections, because the nftables \
+                 table {} can't have an owned copy: {error}",
+                self.name
+            );
+        }
+        Copying::Failed(Instant::now())
     }
 
     /// Whether the table is needed, and a flush of the ruleset would leave nothing of it.
     #[must_use]
     pub fn lacks_copy(&self) -> bool {
-        matches!(self.copying, Copying::Failed)
+        matches!(self.copying, Copying::Failed(_))
     }
 
     /// Whether another program has removed or replaced the table. This is quick.
     pub fn is_disturbed(&mut self) -> bool {
-        self.table.as_mut().is_some_and(|table| !table.is_in_place() && table.is_disturbed())
+        self.table.as_mut().is_some_and(OwnTable::verify_quickly)
     }
 
     /// Whether a write since the last call has undone another program's change.

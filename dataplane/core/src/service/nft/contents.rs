@@ -58,6 +58,10 @@ impl Contents {
         self.chains.is_empty()
     }
 
+    pub fn chains(&self) -> impl Iterator<Item = &String> {
+        self.chains.keys()
+    }
+
     pub fn base_chains(&self) -> impl Iterator<Item = &String> {
         self.chains.iter().filter(|(_, chain)| chain.hook.is_some()).map(|(name, _)| name)
     }

@@ -18,7 +18,7 @@ use std::time::Duration;
 use leasehold_dataplane_core::plan::Binding;
 use leasehold_model::{BootNanos, Epoch, GroupId, MemberReport, Zoned};
 
-use crate::lease::member::{ANNOUNCED_WITHIN, Desired, MISSING_SERVICES, yields};
+use crate::lease::member::{ANNOUNCED_WITHIN, BalancedGroups, Desired, MISSING_SERVICES, yields};
 use crate::placement::timers::{SLOW_SERVICES_WAITS, services_within};
 use group::Group;
 
@@ -41,6 +41,7 @@ pub struct Serving {
     just_unbound: BTreeMap<Zoned, BootNanos>,
     /// The last serial whose services are programmed.
     services_ready: u64,
+    balanced: BalancedGroups,
     /// What the next pass must cover.
     due_groups: BTreeSet<GroupId>,
     due_vips: BTreeSet<Zoned>,
@@ -107,7 +108,8 @@ impl Serving {
                 has_new_vip |= !self.bound.contains(&vip);
                 self.just_unbound.remove(&vip);
             }
-            let wait = (has_new_vip && lacks_services).then_some(wait);
+            let waits = has_new_vip && lacks_services && self.balanced.contains(state, group);
+            let wait = waits.then_some(wait);
             self.groups.entry(group).or_default().handle_plan(plan, wait);
             self.due_groups.insert(group);
         }

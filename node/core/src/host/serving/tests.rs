@@ -331,3 +331,12 @@ proptest! {
         prop_assert_eq!(changes.forwarded, &*changes.desired.owned - &wanted);
     }
 }
+
+#[test]
+fn a_group_without_services_waits_for_none() {
+    let mut bench = Bench { has_substitute: true, ..Bench::new(2, true) };
+    bench.open(GROUP, 5, &[0]);
+    bench.open(GroupId(2), 6, &[1]);
+    bench.pass();
+    assert_eq!(bench.bound(), [vip(1)].into());
+}

@@ -113,7 +113,25 @@ pub fn awaits_takeover(state: &State, name: &str) -> bool {
     })
 }
 
-/// The groups whose services a standby has with connection sync. Those of an instance that awaits
+/// The groups that have virtual servers, kept for as long as the configuration stays the same.
+#[derive(Debug, Default)]
+pub struct BalancedGroups(Arc<Config>, BTreeSet<GroupId>);
+
+impl BalancedGroups {
+    /// Errs towards yes while there are shares, whose groups can change without the configuration.
+    pub fn contains(&mut self, state: &State, group: GroupId) -> bool {
+        let Self(config, groups) = self;
+        if !Arc::ptr_eq(config, &state.config) {
+            let homes = state.config.vip_index();
+            let all = state.config.virtual_servers.iter().flat_map(|it| homes.of_server(it));
+            *groups = all.filter_map(|(_, name)| state.groups.get(name?)).copied().collect();
+            *config = state.config.clone();
+        }
+        groups.contains(&group) || !state.shares.is_empty()
+    }
+}
+
+/// The groups whose services a standby may have. Those of an instance that awaits
 /// its takeover may be keepalived's.
 #[must_use]
 pub fn synced_groups(state: &State) -> BTreeSet<GroupId> {

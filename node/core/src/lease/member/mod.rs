@@ -39,8 +39,8 @@ use pending_releases::PendingReleases;
 use planner::Planner;
 
 pub use desired::{
-    Desired, GroupPlan, awaits_takeover, bindings, instances_of, is_left_to_others, places,
-    synced_groups, yields,
+    BalancedGroups, Desired, GroupPlan, awaits_takeover, bindings, instances_of, is_left_to_others,
+    places, synced_groups, yields,
 };
 pub use handover::Handover;
 pub(crate) use substitutes::MISSING_SERVICES;

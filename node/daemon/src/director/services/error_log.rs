@@ -1,6 +1,10 @@
 //! Logs each error of the balancer once, although every reconcile meets it again.
 
+use std::collections::BTreeMap;
+
 use leasehold_dataplane::Failures;
+use leasehold_dataplane::service::Table;
+use leasehold_model::GroupId;
 
 #[derive(Default)]
 pub(super) struct ErrorLog {
@@ -31,4 +35,10 @@ impl ErrorLog {
         }
         self.sysctl_warnings = warnings;
     }
+}
+
+/// The first failure of each group.
+pub(super) fn by_group(table: &Table, failures: &Failures) -> BTreeMap<GroupId, String> {
+    let named = |(key, why)| Some((table.get(key)?.group, format!("{key}: {why}")));
+    failures.iter().rev().filter_map(named).collect()
 }

@@ -28,6 +28,8 @@ pub(super) struct Tables {
     side: SideTables,
     /// `None` without virtual servers, since subscribing loads the kernel's module.
     changes: Option<KernelChanges>,
+    /// The balancer's table or that of the rules is gone. This outlasts a balancer that fails.
+    needs_repair: bool,
     reporter: Reporter,
     /// To the balanced-lists thread: the clients to tickle.
     tickled: mpsc::Sender<Vec<ClientConnection>>,
@@ -35,7 +37,14 @@ pub(super) struct Tables {
 
 impl Tables {
     pub(super) fn new(reporter: Reporter, tickled: mpsc::Sender<Vec<ClientConnection>>) -> Self {
-        Self { rules: Rules::new(), side: SideTables::default(), changes: None, reporter, tickled }
+        Self {
+            rules: Rules::new(),
+            side: SideTables::default(),
+            changes: None,
+            needs_repair: false,
+            reporter,
+            tickled,
+        }
     }
 
     /// Call this before any table is written for `state`.
@@ -61,6 +70,7 @@ impl Tables {
     pub(super) fn handle_change(&mut self, balancer: Option<&mut Balancer>) -> bool {
         let is_gone =
             balancer.is_some_and(Balancer::handle_ruleset_change) | self.rules.table.is_disturbed();
+        self.needs_repair |= is_gone;
         // Otherwise the side tables wait for their turn.
         if !is_gone {
             self.side.wake();
@@ -83,11 +93,16 @@ impl Tables {
         match balancer {
             Some(Balancer::Nftables(nftables)) => wanted.balanced = nftables.ports(),
             Some(Balancer::Ipvs(_)) => wanted.closed = closed_ports(services),
+            // After an error the balancer's table may still be there, or may need its stand-in.
+            None if !services.is_empty() => {
+                let SideRules { balanced, tracked, .. } = self.side.wanted();
+                return self.side.put(SideRules { balanced, tracked, ..wanted });
+            }
             None => {}
         }
         let is_ipvs = matches!(balancer, Some(Balancer::Ipvs(_)));
         let ipvs_tracks = || has_firewalld || IpvsSysctl::CONNTRACK.is_on();
-        // Until the first takeover, the connections are keepalived's.
+        // A migration changes nothing before its first takeover.
         let is_tracked = !synced_groups(state).is_empty()
             && (is_ipvs || !wanted.balanced.is_empty())
             && needs_conntrack(&state.config, is_ipvs, ipvs_tracks);
@@ -98,8 +113,9 @@ impl Tables {
     /// Leaves an event if a table has been repaired since the last call.
     pub(super) fn report_repairs(&mut self, desired: &Desired, balancer: Option<&mut Balancer>) {
         let has_balancer_table = matches!(balancer, Some(Balancer::Nftables(_)));
-        let is_repaired =
-            self.rules.table.take_repair() | balancer.is_some_and(Balancer::take_repair);
+        let is_repaired = (balancer.is_some() && std::mem::take(&mut self.needs_repair))
+            | self.rules.table.take_repair()
+            | balancer.is_some_and(Balancer::take_repair);
         // The side tables are repaired a little later, which is no further event.
         let is_alone = !has_balancer_table && self.rules.is_empty();
         if !(is_repaired | (self.side.take_repair() && is_alone)) {

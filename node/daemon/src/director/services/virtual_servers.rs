@@ -21,12 +21,12 @@ use leasehold_model::{
     BootNanos, Config, Dataplane, GroupId, NodeId, Problem, VirtualServer, overridden_since,
 };
 use leasehold_node_core::host::tickles::ConnectionKind;
-use leasehold_node_core::lease::member::{Desired, synced_groups};
+use leasehold_node_core::lease::member::{BalancedGroups, Desired, synced_groups};
 use leasehold_node_core::lease::report::ServiceFailures;
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
 
-use super::error_log::ErrorLog;
+use super::error_log::{ErrorLog, by_group};
 use super::forwarding::Forwarding;
 use super::monitors::Monitors;
 use super::sysctls::{Needs, Sysctls};
@@ -64,8 +64,7 @@ pub(crate) struct VirtualServers {
     failures: ServiceFailures,
     forwarding: Forwarding,
     monitors: Monitors,
-    /// A configuration, and the groups that have virtual servers in it.
-    balanced_groups: (Arc<Config>, BTreeSet<GroupId>),
+    balanced_groups: BalancedGroups,
 }
 
 impl VirtualServers {
@@ -96,7 +95,7 @@ impl VirtualServers {
             failures: ServiceFailures::default(),
             forwarding: Forwarding::default(),
             monitors: Monitors::default(),
-            balanced_groups: Default::default(),
+            balanced_groups: BalancedGroups::default(),
         })
     }
 
@@ -181,20 +180,9 @@ impl VirtualServers {
         is_done
     }
 
-    /// Whether a move of `group` concerns the services. Connection sync follows every lease, and a
-    /// share's group can change without the configuration.
+    /// Whether a move of `group` concerns the services. Connection sync follows every lease.
     fn has_services(&mut self, state: &State, group: GroupId) -> bool {
-        let (config, groups) = &mut self.balanced_groups;
-        if !Arc::ptr_eq(config, &state.config) {
-            let homes = state.config.vip_index();
-            let all =
-                state.config.virtual_servers.iter().flat_map(|server| homes.of_server(server));
-            *groups = all.filter_map(|(_, name)| state.groups.get(name?)).copied().collect();
-            *config = state.config.clone();
-        }
-        groups.contains(&group)
-            || config.global.lvs_sync_daemon.is_some()
-            || !state.shares.is_empty()
+        self.balanced_groups.contains(state, group) || state.config.global.lvs_sync_daemon.is_some()
     }
 
     /// Adds and repairs the services of the open groups. Call it before their addresses are bound.
@@ -213,9 +201,12 @@ impl VirtualServers {
             self.balancer = self.open_balancer(config).ok().map(|it| (config.global.dataplane, it));
         }
         let mut served = served_here(self.node, desired, self.is_nftables());
+        // What nftables loads for a standby proves less, so it ends a failure only at its retry.
+        let mut proven = served_here(self.node, desired, false);
         // Retry rejected services of groups held elsewhere. The next `retire` removes them again.
-        let tried = self.failures.due(&served, boot_now());
-        served.extend(&tried);
+        let mut tried = self.failures.due(&proven, boot_now());
+        proven.extend(&tried);
+        tried.retain(|group| served.insert(*group));
         self.table = desired_table(config, desired, &served, health);
         let has_fallen_back = self.has_fallen_back();
         let is_barred = self.forwarding.firewalld.bars_fallback(config, has_fallen_back);
@@ -252,7 +243,7 @@ impl VirtualServers {
             }
             self.program(desired)
         };
-        self.failures.handle_reconcile(state, &served, failures, boot_now());
+        self.failures.handle_reconcile(state, &proven, failures, boot_now());
         self.table.retain(|_, service| !tried.contains(&service.group));
         let loads = self.loads.borrow().clone();
         self.monitors.handle_loads(&self.table, &loads);
@@ -280,7 +271,7 @@ impl VirtualServers {
                     drop(self.journal.note(Owned::SyncDaemon, false));
                 }
                 self.log.handle_global_error(unsynced.map(|why| format!("lvs_sync_daemon: {why}")));
-                let groups = self.by_group(&failures);
+                let groups = by_group(&self.table, &failures);
                 self.log.handle_failures(failures);
                 groups
             }
@@ -416,12 +407,6 @@ impl VirtualServers {
 
     fn has_fallen_back(&self) -> bool {
         matches!(self.balancer, Some((Dataplane::Auto, Balancer::Nftables(_))))
-    }
-
-    /// The first failure of each group.
-    fn by_group(&self, failures: &Failures) -> BTreeMap<GroupId, String> {
-        let named = |(key, why)| Some((self.table.get(key)?.group, format!("{key}: {why}")));
-        failures.iter().rev().filter_map(named).collect()
     }
 
     /// Removes the services that no open group needs. Call it after their addresses are unbound.
