@@ -16,7 +16,7 @@ use leasehold_dataplane_core::health::wire::bare::{Answer, Exchange, Question, R
 use leasehold_model::{Backoff, Protocol, Source};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
-use tokio::sync::{Mutex, mpsc, oneshot};
+use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use super::awake;
@@ -68,8 +68,10 @@ pub(super) async fn ask(query: Query, sources: &Sources) -> Opinion {
 struct Running {
     query: Query,
     replies: mpsc::Sender<Reply>,
-    waiting: Vec<oneshot::Sender<Opinion>>,
+    waiting: watch::Sender<Waiting>,
 }
+
+type Waiting = Vec<oneshot::Sender<Opinion>>;
 
 /// Lets the checks of this process tell a dead server from a shortage. Without it, they have no
 /// verdict during one.
@@ -93,7 +95,7 @@ pub async fn give_second_opinions() -> io::Result<()> {
                 let server = query.server;
                 let mut of_server = running.range_mut(key(server, 0)..key(server, SLOTS));
                 if let Some((_, same)) = of_server.find(|(_, other)| other.query == query) {
-                    same.waiting.push(waiter);
+                    same.waiting.send_modify(|all| all.push(waiter));
                     continue;
                 }
                 let first = rand::random_range(0..SLOTS);
@@ -102,17 +104,19 @@ pub async fn give_second_opinions() -> io::Result<()> {
                 is_listening = is_listening || asker.socket.listen(true).is_ok();
                 let Some(slot) = free.filter(|_| is_listening) else { continue };
                 let (replies, received) = mpsc::channel(QUEUED_REPLIES);
-                let probe = Running { query: query.clone(), replies, waiting: vec![waiter] };
+                let (waiting, waiters) = watch::channel(vec![waiter]);
+                let probe = Running { query: query.clone(), replies, waiting };
                 running.insert(key(server, slot), probe);
                 probes.push(async move {
-                    let asked = asker.ask(&query, &sources, slot, received);
+                    let asked = asker.ask(&query, &sources, slot, received, &waiters);
                     let opinion = timeout(query.limit + LOOKUPS_WITHIN, asked).await;
                     (key(server, slot), opinion.ok().and_then(Result::ok))
                 });
             }
             Some((ended, opinion)) = probes.next() => {
                 idle_at = Instant::now() + IDLE_AFTER;
-                for waiter in running.remove(&ended).into_iter().flat_map(|probe| probe.waiting) {
+                let waiting = running.remove(&ended).map(|it| it.waiting.send_replace(Vec::new()));
+                for waiter in waiting.into_iter().flatten() {
                     // The check may have been removed.
                     drop(waiter.send(opinion.clone().unwrap_or(Opinion::None)));
                 }
@@ -148,6 +152,7 @@ impl Asker<'_> {
         sources: &Sources,
         slot: u16,
         mut replies: mpsc::Receiver<Reply>,
+        waiters: &watch::Receiver<Waiting>,
     ) -> io::Result<Opinion> {
         let hop = NextHop::to(&*self.kernel.lock().await, *server, source).await?;
         let Some(hop) = hop else { return ask_own_host(*server, question) };
@@ -158,7 +163,13 @@ impl Asker<'_> {
         for attempt in 0..ATTEMPTS {
             let try_once = async {
                 let mac = self.resolve(&hop, &mut has_looked).await?;
-                let send = |packet: &[u8]| self.socket.send(hop.link, mac, server.ip(), packet);
+                let send = |packet: &[u8]| {
+                    // A probe from a VIP is given up when its lease ends.
+                    if waiters.borrow().iter().all(oneshot::Sender::is_closed) {
+                        return Err(io::ErrorKind::BrokenPipe.into());
+                    }
+                    self.socket.send(hop.link, mac, server.ip(), packet)
+                };
                 send(&exchange.request(attempt))?;
                 has_sent = true;
                 loop {

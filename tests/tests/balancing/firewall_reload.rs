@@ -61,7 +61,7 @@ fn breaks_nothing(layout: Layout, copies: usize) -> Result<()> {
         let askers = [0, 1].map(|nth| site.layout.address(nth)).map(|to| {
             scope.spawn(move || {
                 let rounds = (0..10_000).take_while(|_| !is_over.load(Relaxed));
-                // Paces the requests.
+                // Sleeps to pace the requests.
                 let paced = rounds.inspect(|_| std::thread::sleep(Duration::from_millis(20)));
                 paced.map(|_| request(client, to)).collect::<io::Result<Vec<()>>>()
             })

@@ -87,7 +87,7 @@ fn a_handshake_is_kept_briefly_but_a_slow_client_gets_in() -> Result<()> {
     client.run("nft", &[delay])?;
     let stream = connect(client, NatSite::VIP);
     assert!(seconds_left(&site, &stream, "SYN_RECV")? <= 10);
-    // The client's last ACK is this late.
+    // Sleeps for as long as the client's last ACK is late.
     std::thread::sleep(Duration::from_secs(7));
     client.run("nft", &["delete table ip slow"])?;
     finish(&stream);

@@ -6,6 +6,7 @@
 
 mod choice;
 mod contents;
+mod early_replies;
 mod persistence;
 mod ruleset;
 mod service_chains;

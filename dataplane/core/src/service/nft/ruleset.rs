@@ -1,15 +1,16 @@
 //! The balancer's nftables table, and how it changes with the services.
 //!
 //! A standby has the chains of its services too, but no packet reaches them. So a takeover only
-//! writes the chain that finds a packet's service, and conntrack is running already.
+//! writes the rules that lead to them, and conntrack is running already.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_model::{Family, PortSet};
+use leasehold_model::{Family, GroupId, PortSet};
 
+use super::early_replies::{self, List};
 use super::persistence::Tags;
 use super::service_chains::{self, are_same, chain_name};
-use super::{Change, Contents, header, set, unservable};
+use super::{Change, Contents, header, unservable};
 use crate::service::port_lookups::PortLookups;
 use crate::service::{Key, Service, Table};
 
@@ -23,8 +24,9 @@ const LAST_PRIORITY: u32 = 30_000;
 #[derive(Debug, Default)]
 pub struct Ruleset {
     services: Table,
-    /// The chains that the services share.
+    /// The chains that lead packets to the services.
     shared: Contents,
+    lists: BTreeMap<List, Contents>,
     /// Of the services with persistence.
     tags: BTreeMap<Key, Tags>,
     last_tag: u32,
@@ -44,6 +46,7 @@ impl Ruleset {
     pub fn update(&mut self, changed: Vec<(Key, Option<Service>)>) -> Change {
         let [mut before, mut after] = [Contents::default(), Contents::default()];
         let mut is_shared_stale = false;
+        let mut stale_lists = BTreeSet::new();
         for (key, new) in changed {
             let old = match new.filter(|service| unservable(&key, service).is_none()) {
                 Some(service) => self.services.insert(key, service),
@@ -51,12 +54,24 @@ impl Ruleset {
             };
             let old_tags = self.renew_tags(key, old.as_ref());
             let (old, new, tags) = (old.as_ref(), self.services.get(&key), self.tags.get(&key));
-            is_shared_stale |= old.map(|it| entrance(key, it)) != new.map(|it| entrance(key, it))
-                || old.into_iter().chain(new).any(|service| service.awaits_clients);
+            is_shared_stale |= old.map(|it| role(key, it)) != new.map(|it| role(key, it));
+            if !old.zip(new).is_some_and(|(a, b)| early_replies::are_same(a, b)) {
+                stale_lists.extend(old.into_iter().chain(new).filter_map(|it| List::of(key, it)));
+            }
             if old_tags.as_ref() != tags || !old.zip(new).is_some_and(|(a, b)| are_same(a, b)) {
                 let contents = |service, tags| service_chains::contents(key, service, tags);
                 before.append(old.map(|old| contents(old, old_tags.as_ref())).unwrap_or_default());
                 after.append(new.map(|new| contents(new, tags)).unwrap_or_default());
+            }
+        }
+        if !stale_lists.is_empty() {
+            stale_lists
+                .iter()
+                .filter_map(|it| self.lists.remove(it))
+                .for_each(|it| before.append(it));
+            for (list, contents) in early_replies::lists(&self.services, &stale_lists) {
+                after.append(contents.clone());
+                self.lists.insert(list, contents);
             }
         }
         if is_shared_stale {
@@ -93,6 +108,7 @@ impl Ruleset {
     #[must_use]
     pub fn contents(&self) -> Contents {
         let mut contents = self.shared.clone();
+        self.lists.values().for_each(|list| contents.append(list.clone()));
         for (key, service) in &self.services {
             contents.append(service_chains::contents(*key, service, self.tags.get(key)));
         }
@@ -123,6 +139,11 @@ fn entrance(key: Key, service: &Service) -> Option<PortSet> {
     service.ports(key).filter(|_| !service.is_standby)
 }
 
+/// All that the [`shared_chains`] use of a service.
+fn role(key: Key, service: &Service) -> (Option<PortSet>, Option<GroupId>) {
+    (entrance(key, service), service.awaits_clients.then_some(service.group))
+}
+
 fn shared_chains(services: &Table) -> Contents {
     let mut contents = Contents::default();
     if services.is_empty() {
@@ -146,28 +167,6 @@ fn shared_chains(services: &Table) -> Contents {
         [Family::Inet, Family::Inet6].map(header).map(|ip| format!("dnat {ip} to {ip} daddr"));
     let hook = format!("nat hook prerouting priority {LAST_PRIORITY}");
     contents.add_base_chain("untranslated", &hook, keep.into());
-    let rules = early_replies(services);
-    if !rules.is_empty() {
-        contents.add_base_chain("early-replies", "filter hook forward priority 0", rules);
-    }
+    early_replies::add_hook(services, &mut contents);
     contents
-}
-
-/// Drops what real servers send after a takeover, on connections that this host does not know yet.
-/// Such a segment would make a conntrack entry without NAT. The client's next segment would then get
-/// another source port, and could hang on another connection of that client.
-fn early_replies(services: &Table) -> Vec<String> {
-    let waiting = services.values().filter(|service| service.awaits_clients);
-    let servers = waiting.flat_map(|service| &service.servers).map(|server| server.address);
-    let mut sources: BTreeMap<(&str, bool), Vec<String>> = BTreeMap::new();
-    for server in BTreeSet::from_iter(servers) {
-        let (address, port) = (server.ip(), server.port());
-        let element = if port == 0 { address.to_string() } else { format!("{address} . {port}") };
-        sources.entry((header(Family::of(address)), port != 0)).or_default().push(element);
-    }
-    let rule = |((ip, has_port), elements)| {
-        let port = if has_port { " . tcp sport" } else { "" };
-        format!("ct state new tcp flags & syn == 0 {ip} saddr{port} {} drop", set(elements))
-    };
-    sources.into_iter().map(rule).collect()
 }

@@ -106,10 +106,12 @@ fn no_packet_meets_a_long_chain() {
 #[test]
 fn only_a_service_that_awaits_its_clients_drops_the_early_replies_of_its_servers() {
     let mut table = nat(&[("10.1.0.1:80", 1)]);
-    assert!(!script(&table).contains("drop"));
+    assert!(!script(&table).contains("hook forward"));
     table.values_mut().for_each(|service| service.awaits_clients = true);
-    let rule = "ct state new tcp flags & syn == 0 ip saddr . tcp sport { 10.1.0.1 . 80 } drop";
-    assert!(script(&table).contains(rule));
+    let script = script(&table);
+    let (_, rest) = script.split_once("ct state new tcp flags & syn == 0 jump ").expect(&script);
+    let list = rest.lines().next().expect("a name");
+    assert!(script.contains(&format!("{list} {{\nip saddr . tcp sport {{ 10.1.0.1 . 80 }} drop")));
 }
 
 #[test]
@@ -137,13 +139,14 @@ fn a_drain_among_a_thousand_services_changes_one_chain() {
 }
 
 #[test]
-fn a_takeover_changes_only_the_chain_that_finds_the_services() {
-    let (held, mut standby) = (many(1000), many(1000));
+fn a_takeover_changes_only_the_chains_that_lead_to_the_services() {
+    let (mut held, mut standby) = (many(1000), many(1000));
+    held.values_mut().for_each(|service| service.awaits_clients = true);
     standby.values_mut().for_each(crate::service::Service::stand_by);
     let mut ruleset = Ruleset::of(&standby);
     assert!(!ruleset.contents().script("t").contains("goto s-t"));
     let change = ruleset.update(held.iter().map(|(key, it)| (*key, Some(it.clone()))).collect());
-    assert_eq!(change.chains(), [("services", 1)].into());
+    assert_eq!(change.chains(), [("early-replies", 16), ("services", 1)].into());
     assert_eq!(ruleset.contents(), Ruleset::of(&held).contents());
 }
 
