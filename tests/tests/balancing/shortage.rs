@@ -113,7 +113,12 @@ fn wait_for(cluster: &Cluster, nth: usize, field: &str, values: &[&str]) -> Resu
 }
 
 fn wait_for_problem(cluster: &Cluster, member: usize, text: &str) -> Result<String> {
-    until(text, LATER, || cluster.cli(member, &["status"]).ok().filter(|all| all.contains(text)))
+    let mut last = String::new();
+    let found = until(text, LATER, || {
+        last = cluster.cli(member, &["status"]).ok()?;
+        last.contains(text).then(|| last.clone())
+    });
+    found.inspect_err(|_| eprintln!("{last}"))
 }
 
 fn assert_never_down(cluster: &Cluster, servers: &[&str]) -> Result<()> {
