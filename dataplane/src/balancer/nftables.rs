@@ -177,8 +177,10 @@ impl Nftables {
     /// Returns false if the table must be written whole. That does not depend on its contents, so it
     /// may work where a change has failed.
     fn change(&mut self, change: &Change, has_counts: bool) -> bool {
-        for chain in change.chains().into_keys().filter(|_| has_counts) {
-            self.count(self.table.rules(Some(chain)).unwrap_or_default());
+        if has_counts {
+            for chain in change.chains().into_keys() {
+                self.count(self.table.rules(Some(chain)).unwrap_or_default());
+            }
         }
         let Err(error) = self.table.change(change) else { return true };
         if !self.table.is_disturbed() && !std::mem::replace(&mut self.has_logged_rewrite, true) {

@@ -127,7 +127,8 @@ pub fn scan_ports(servers: &BTreeSet<IpAddr>, most: u64) -> io::Result<Scan> {
 /// The protocol, the new source address and the server of an entry whose source is translated.
 fn translation(entry: &[u8]) -> Option<(u8, IpAddr, SocketAddr)> {
     // The numbers are those of `ctattr_type`, `ctattr_tuple`, `ctattr_ip` and `ctattr_l4proto`.
-    let (original, reply) = (attribute(entry, 1)?, attribute(entry, 2)?);
+    let original = attribute(entry, 1)?;
+    let reply = attribute(entry, 2)?;
     let ends = |tuple| {
         let addresses = attribute(tuple, 1)?;
         let end = |v4, v6| match attribute(addresses, v4) {
@@ -137,7 +138,10 @@ fn translation(entry: &[u8]) -> Option<(u8, IpAddr, SocketAddr)> {
         Some((end(1, 3)?, end(2, 4)?))
     };
     let ((client, _), (server, source)) = (ends(original)?, ends(reply)?);
-    let ports = attribute(reply, 2).filter(|_| source != client)?;
+    if source == client {
+        return None;
+    }
+    let ports = attribute(reply, 2)?;
     let port = u16::from_be_bytes(*attribute(ports, 2)?.first_chunk()?);
     Some((*attribute(ports, 1)?.first()?, source, (server, port).into()))
 }
@@ -149,7 +153,8 @@ fn dump(
     kind: u16,
     mut each: impl FnMut(&[u8]) -> ControlFlow<()>,
 ) -> io::Result<bool> {
-    let (length, flags) = (u32::from(HEADERS), NLM_F_REQUEST | NLM_F_DUMP);
+    let length = u32::from(HEADERS);
+    let flags = NLM_F_REQUEST | NLM_F_DUMP;
     let header = [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), &flags.to_ne_bytes(), &[0; 12]];
     socket.send(&header.concat(), 0)?;
     let mut datagram = Vec::with_capacity(32 * 1024);

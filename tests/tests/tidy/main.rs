@@ -67,7 +67,8 @@ fn members() -> BTreeMap<String, Table> {
 
 fn collect(folder: &Path, files: &mut Vec<PathBuf>) {
     for entry in fs::read_dir(folder).expect("a folder is readable").flatten() {
-        let (path, name) = (entry.path(), entry.file_name());
+        let path = entry.path();
+        let name = entry.file_name();
         let kind = entry.file_type().expect("an entry has a kind");
         let is_generated = name == "target" || name == "generated";
         if kind.is_dir() && !is_generated && !name.to_string_lossy().starts_with('.') {

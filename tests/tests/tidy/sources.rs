@@ -75,7 +75,8 @@ fn source_faults(path: &str, text: &str) -> Vec<String> {
     let unsafe_belongs_here = path.starts_with("dataplane/fence/") || path.ends_with("/sys.rs");
     let is_product = !path.starts_with("jepsen/") && !path.starts_with("tests/");
     let mut in_tests = path.contains("/tests/") || path.ends_with("/tests.rs");
-    let (mut gated, mut explained) = (false, false);
+    let mut gated = false;
+    let mut explained = false;
     for (number, line) in (1..).zip(text.lines()) {
         // Only an inline test module starts test code. `mod tests;` does not.
         in_tests |= gated && line.starts_with("mod ") && line.ends_with('{');

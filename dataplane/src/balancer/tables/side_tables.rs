@@ -88,7 +88,8 @@ impl SideTables {
     pub fn wake(&mut self) {
         if self.thread.is_none() {
             let (sender, requests) = mpsc::sync_channel(1);
-            let (wanted, findings) = (self.wanted.subscribe(), self.findings.clone());
+            let wanted = self.wanted.subscribe();
+            let findings = self.findings.clone();
             let thread = std::thread::Builder::new().name("side-tables".to_owned());
             match thread.spawn(move || run(&requests, wanted, &findings)) {
                 Ok(thread) => self.thread = Some((sender, thread)),

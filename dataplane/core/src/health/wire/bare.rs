@@ -64,7 +64,8 @@ impl Exchange {
             Question::Handshake => self.segment(port, self.nonce, SYN),
             Question::Echo => {
                 let kind = if ip.protocol == ICMP { 8 } else { 128 };
-                let (identifier, nonce) = (port.to_be_bytes(), self.nonce.to_be_bytes());
+                let identifier = port.to_be_bytes();
+                let nonce = self.nonce.to_be_bytes();
                 finish(ip, [&[kind, 0, 0, 0][..], &identifier, &[0, 0], &nonce].concat(), 2)
             }
             Question::Datagram(payload) => {
@@ -234,7 +235,8 @@ mod tests {
     const ENDS: [(&str, &str); 2] = [("10.0.0.1", "10.0.0.2:80"), ("fd00::1", "[fd00::2]:80")];
 
     fn exchange((own, server): (&str, &str), question: Question) -> Exchange {
-        let (own, server) = (own.parse().unwrap(), server.parse().unwrap());
+        let own = own.parse().unwrap();
+        let server = server.parse().unwrap();
         Exchange { own, server, question, slot: 3, nonce: u32::MAX }
     }
 

@@ -76,7 +76,8 @@ fn in_turn(shares: &[Share]) -> Vec<String> {
     let mut left = sum(shares);
     let rule = |share: &Share| {
         let divisor = gcd(share.weight, left);
-        let (taken, period) = (share.weight / divisor, left / divisor);
+        let taken = share.weight / divisor;
+        let period = left / divisor;
         left -= share.weight;
         let interval = period / taken;
         let mut rule = String::new();
@@ -93,8 +94,9 @@ fn in_turn(shares: &[Share]) -> Vec<String> {
 
 fn ranges(number: &str, mut next: u32, shares: &[Share]) -> Vec<String> {
     let rule = |share: &Share| {
-        let (first, last) = (next, next + share.weight - 1);
-        next = last + 1;
+        let first = next;
+        next += share.weight;
+        let last = next - 1;
         let range = if first == last { first.to_string() } else { format!("{first}-{last}") };
         Some(format!("{number} {range} {}", share.action.as_ref()?))
     };

@@ -88,7 +88,7 @@ impl Ruleset {
         let before = self.tags.remove(&key);
         if let Some(new) = self.services.get(&key).filter(|it| it.settings.persistence.is_some()) {
             let is_given_up = new.is_standby && old.is_some_and(|old| !old.is_standby);
-            let kept = before.as_ref().filter(|_| !is_given_up);
+            let kept = if is_given_up { None } else { before.as_ref() };
             let tags = new.servers.iter().filter(|server| server.weight > 0).map(|server| {
                 self.last_tag = self.last_tag.wrapping_add(1);
                 let tag = kept.and_then(|tags| tags.get(&server.address));
@@ -120,7 +120,7 @@ impl Ruleset {
 /// services have these `ports`. Its NAT hook and its use of conntrack keep the open connections
 /// translated. A new client would be refused, so its packet is dropped, and it tries again.
 ///
-/// While the balancer's table is there, no packet reaches this one: see [`shared_chains`].
+/// While the balancer's table is there, its chain `untranslated` keeps all packets from this one.
 #[must_use]
 pub fn reload_table(ports: &[PortSet]) -> Contents {
     let mut contents = Contents::default();
@@ -136,7 +136,7 @@ pub fn reload_table(ports: &[PortSet]) -> Contents {
 
 /// The packets that the service gets on this director.
 fn entrance(key: Key, service: &Service) -> Option<PortSet> {
-    service.ports(key).filter(|_| !service.is_standby)
+    if service.is_standby { None } else { service.ports(key) }
 }
 
 /// All that the [`shared_chains`] use of a service.

@@ -140,7 +140,8 @@ fn a_drain_among_a_thousand_services_changes_one_chain() {
 
 #[test]
 fn a_takeover_changes_only_the_chains_that_lead_to_the_services() {
-    let (mut held, mut standby) = (many(1000), many(1000));
+    let mut held = many(1000);
+    let mut standby = held.clone();
     held.values_mut().for_each(|service| service.awaits_clients = true);
     standby.values_mut().for_each(crate::service::Service::stand_by);
     let mut ruleset = Ruleset::of(&standby);
