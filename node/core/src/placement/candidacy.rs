@@ -200,7 +200,10 @@ pub(super) fn conditions(director: &Director<'_>, slot: &PlacementSlot<'_>) -> V
         conditions.push(Condition::new(Code::LeftToKeepalived, why));
     }
     // A holder needs no new grant, so a lag matters only once the holder is stuck.
-    if !is_holder || slot.over || director.lag.has_stalled() {
+    // But with a full conntrack table it accepts no new connection, and the load would follow a move.
+    let is_overloaded = director.lag == Lag::Unreached
+        && director.report.is_some_and(|report| report.conditions.exhaustion().is_some());
+    if !is_holder || slot.over || (director.lag.has_stalled() && !is_overloaded) {
         conditions.extend(director.lag.condition());
     }
     conditions

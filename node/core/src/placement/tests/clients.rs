@@ -64,6 +64,15 @@ fn a_holder_that_drops_connections_keeps_the_group_but_a_forewarning_excuses_not
 }
 
 #[test]
+fn a_holder_that_the_leader_cannot_reach_stays_only_while_its_table_is_full() {
+    let mut world = serving();
+    world.lags.insert(NodeId(1), Lag::Unreached);
+    assert_ne!(world.decisions(), []);
+    world.report(1).conditions.insert(None, Condition::new(Code::ConntrackFull, "it is full"));
+    assert_eq!(world.decisions(), []);
+}
+
+#[test]
 fn a_member_that_gets_no_log_does_not_keep_the_group_on_a_failing_holder() {
     let mut world = serving();
     fails(&mut world, 2, true);
