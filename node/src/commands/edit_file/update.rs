@@ -125,9 +125,11 @@ impl Snapshot {
 
     /// Merges all that has changed since `base` into a draft. An invalid draft stays as it is.
     pub(super) fn rebase(&self, draft: &str, base: &Base) -> anyhow::Result<(String, Base)> {
-        let (new, Ok(ours)) = (self.base()?, Version::of(draft)) else {
-            return Ok((draft.to_owned(), base.clone()));
-        };
+        let new = self.base()?;
+        if new == *base {
+            return Ok((draft.to_owned(), new));
+        }
+        let Ok(ours) = Version::of(draft) else { return Ok((draft.to_owned(), base.clone())) };
         anyhow::ensure!(
             !new.lacks_edit || new.file == base.file,
             "the cluster file was changed meanwhile, and is invalid; correct it, as `leasehold \
@@ -187,7 +189,10 @@ impl Snapshot {
         let joined = self.running.section.members();
         theirs.set_members(&self.last_match.members.update(&listed, &joined));
         let text = merge(file, [&base, &ours, &theirs])?;
-        Version::of(&text).map(|_| text)
+        if text != file {
+            Version::of(&text)?;
+        }
+        Ok(text)
     }
 
     /// The file as it last matched the cluster, as far as that is known.
@@ -222,6 +227,10 @@ impl Snapshot {
 }
 
 fn merge(text: &str, sides: [&Version; 3]) -> anyhow::Result<String> {
+    let [base, _, theirs] = sides;
+    if base == theirs {
+        return Ok(text.to_owned());
+    }
     let sides = sides.map(Version::to_toml);
     let (text, conflicts) = cluster_file::merge(text, sides.each_ref().map(String::as_str))?;
     let lines = conflicts.into_iter().map(|Conflict { setting, ours, theirs }| {
