@@ -23,6 +23,8 @@ pub struct ServiceFailures(BTreeMap<GroupId, Failure>);
 struct Failure {
     configured: Configured,
     why: String,
+    /// It has only failed in what a standby loads beforehand.
+    is_of_standby: bool,
     retries: u32,
     due: BootNanos,
 }
@@ -37,6 +39,8 @@ impl ServiceFailures {
     }
 
     /// Records the result of programming the groups in `served`, whether for clients or as a retry.
+    /// Any other group in `failures` was loaded on standby. That proves less, so a success there ends
+    /// only a failure that arose there.
     pub fn handle_reconcile(
         &mut self,
         state: &State,
@@ -50,14 +54,17 @@ impl ServiceFailures {
         let mut asked = configured(state);
         self.0.retain(|group, failure| {
             asked.get(group) == Some(&failure.configured)
-                && (!served.contains(group) || failures.contains_key(group))
+                && (failures.contains_key(group)
+                    || !(served.contains(group) || failure.is_of_standby))
         });
         for (group, why) in failures {
             let before = self.0.remove(&group);
+            let is_of_standby =
+                !served.contains(&group) && before.as_ref().is_none_or(|it| it.is_of_standby);
             let retries = before.map_or(0, |before| before.retries + u32::from(before.due <= now));
             let configured = asked.remove(&group).unwrap_or_default();
             let due = now.after(HOLDER_RETRY.delay(retries));
-            self.0.insert(group, Failure { configured, why, retries, due });
+            self.0.insert(group, Failure { configured, why, is_of_standby, retries, due });
         }
     }
 
@@ -143,6 +150,19 @@ mod tests {
             tried.after(HOLDER_RETRY.first * 2),
         );
         assert!(!reports_failure(&failures));
+    }
+
+    #[test]
+    fn a_success_on_standby_clears_only_a_failure_on_standby() {
+        for (served, lasts) in [(vec![], false), (vec![WEB], true)] {
+            let now = BootNanos(1);
+            let mut failures = ServiceFailures::default();
+            failures.handle_reconcile(&state(1), &served.into_iter().collect(), refused(), now);
+            failures.handle_reconcile(&state(1), &[].into(), refused(), now);
+            assert!(reports_failure(&failures));
+            failures.handle_reconcile(&state(1), &[].into(), BTreeMap::new(), now);
+            assert_eq!(reports_failure(&failures), lasts);
+        }
     }
 
     #[test]

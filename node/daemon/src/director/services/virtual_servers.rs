@@ -201,7 +201,6 @@ impl VirtualServers {
             self.balancer = self.open_balancer(config).ok().map(|it| (config.global.dataplane, it));
         }
         let mut served = served_here(self.node, desired, self.is_nftables());
-        // What nftables loads for a standby proves less, so it ends a failure only at its retry.
         let mut proven = served_here(self.node, desired, false);
         // Retry rejected services of groups held elsewhere. The next `retire` removes them again.
         let mut tried = self.failures.due(&proven, boot_now());
