@@ -22,7 +22,7 @@ const HEAD: &str = "\n| CPU time that is added, in µs | a connection | a keep-a
 /// Each column's work, and its connections at a time.
 const COLUMNS: [(Work, u64); 3] =
     [(Work::ClientCloses, 32), (Work::KeepAlive, 32), (Work::Download, 4)];
-const ROUNDS: usize = 5;
+const ROUNDS: usize = 21;
 const TURN: Duration = Duration::from_millis(400);
 const PERCENT_MAX: f64 = 40.0;
 
@@ -54,7 +54,8 @@ pub(super) fn run(binary: &Path, options: &Options, print: impl Fn(&str)) -> Res
         let percent = 100.0 * connection / added[added.len() - 1][0];
         let is_good = site.cluster().map(|_| percent <= PERCENT_MAX);
         good &= is_good != Some(false);
-        let (name, verdict) = (site.balancer.name(), is_good.map_or("", verdict));
+        let name = site.balancer.name();
+        let verdict = is_good.map_or("", verdict);
         print(&format!(
             "| {name} | {connection:.0} | {request:.1} | {megabyte:.0} | {percent:.0} | {verdict} |"
         ));
