@@ -7,10 +7,12 @@ use leasehold_lab::{Host, Result, wrap_binary};
 
 use crate::Folder;
 
-/// The path of a binary whose `nft` first runs the shell line `before`.
+/// The path of a binary whose `nft` first runs the shell line `before`. In that line, `$DIRECTOR`
+/// is the member's name.
 pub fn wrap_nft(folder: &Folder, before: &str) -> Result<PathBuf> {
     folder.program("nft", &format!("#!/bin/sh\n{before}\nexec /usr/sbin/nft \"$@\"\n"));
-    wrap_binary(&folder.join("with-wrapped-nft"), &format!("PATH={}:$PATH", folder.display()))
+    let lines = format!("export PATH={}:$PATH DIRECTOR=${{2##*/}}", folder.display());
+    wrap_binary(&folder.join("with-wrapped-nft"), &lines)
 }
 
 /// Runs `test` on a kernel that has both.

@@ -180,6 +180,12 @@ impl FirewalldEffect {
     }
 }
 
+/// Whether any real server is reached by NAT.
+#[must_use]
+pub fn has_nat(server: &VirtualServer) -> bool {
+    nat_servers(server).next().is_some()
+}
+
 /// The real servers that are reached by NAT.
 pub fn nat_servers(server: &VirtualServer) -> impl Iterator<Item = &RealServer> {
     server.real_servers.iter().filter(|real| real.lb_kind.unwrap_or(server.lb_kind) == Forward::Nat)

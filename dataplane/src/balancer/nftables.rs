@@ -10,7 +10,7 @@ use leasehold_dataplane_core::service::{
 use leasehold_model::{BootNanos, PortSet, Rest};
 
 use crate::balancer::pass::{DesiredServices, Failures, PassResult};
-use crate::balancer::tables::{BALANCER, NftError, OwnTable, Rule, nft};
+use crate::balancer::tables::{BALANCER, NftError, OwnTable, Rule, list_chains, nft};
 use crate::connections::conntrack::Conntrack;
 use crate::fence::boot_now;
 
@@ -57,7 +57,7 @@ impl Nftables {
     /// # Errors
     /// If `nft` is missing, or the kernel has no nftables.
     pub fn open() -> Result<Self, NftError> {
-        nft(&["list", "tables"], "")?;
+        list_chains()?;
         Ok(Self {
             table: OwnTable::open(BALANCER)?,
             ruleset: Ruleset::default(),

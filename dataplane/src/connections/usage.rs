@@ -11,22 +11,20 @@ use std::time::Duration;
 
 use leasehold_dataplane_core::capacity::{PortsInUse, SOURCE_PORTS, Scan, Usage};
 use leasehold_model::BootNanos;
-use netlink_packet_core::{NLM_F_DUMP, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR};
+use netlink_packet_core::NLM_F_DUMP;
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use nix::time::{ClockId, clock_gettime};
 
 use crate::fence::boot_now;
 use crate::host::sysctl::conntrack_path;
-use crate::netlink::nftables::attribute;
+use crate::netlink::raw::{self, Reply, attribute};
 
 /// `IPCTNL_MSG_CT_GET` and `IPCTNL_MSG_CT_GET_STATS_CPU`.
-const GET_ENTRIES: u16 = 0x101;
-const GET_COUNTERS: u16 = 0x104;
+const GET_ENTRIES: libc::c_int = 0x101;
+const GET_COUNTERS: libc::c_int = 0x104;
 /// `CTA_STATS_INSERT_FAILED`, `CTA_STATS_DROP` and `CTA_STATS_EARLY_DROP`.
 const DROP_COUNTERS: [u16; 3] = [9, 10, 11];
-/// The size of `nlmsghdr` and `nfgenmsg`.
-const HEADERS: u16 = 20;
 
 /// Thousands of checks may fail at once, and then share a reading.
 const FRESH_FOR: Duration = Duration::from_millis(5);
@@ -102,8 +100,7 @@ pub(crate) fn is_lack_of_descriptors(error: &io::Error) -> bool {
 /// # Errors
 /// If the table can't be read.
 pub fn scan_ports(servers: &BTreeSet<IpAddr>, most: u64) -> io::Result<Scan> {
-    let cpu_time = || clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from);
-    let begun = cpu_time()?;
+    let begun = cpu_time();
     let mut counts = HashMap::<_, u64>::new();
     let mut seen = 0;
     let is_whole = dump(&Socket::new(NETLINK_NETFILTER)?, GET_ENTRIES, |entry| {
@@ -121,7 +118,7 @@ pub fn scan_ports(servers: &BTreeSet<IpAddr>, most: u64) -> io::Result<Scan> {
             ports.entry(server).and_modify(|most| *most = used.max(*most)).or_insert(used);
         }
     }
-    Ok(Scan { ports, is_whole, cpu_time: cpu_time()?.saturating_sub(begun) })
+    Ok(Scan { ports, is_whole, cpu_time: cpu_time().saturating_sub(begun) })
 }
 
 /// The protocol, the new source address and the server of an entry whose source is translated.
@@ -146,36 +143,33 @@ fn translation(entry: &[u8]) -> Option<(u8, IpAddr, SocketAddr)> {
     Some((*attribute(ports, 1)?.first()?, source, (server, port).into()))
 }
 
-/// Passes each message's attributes to `each`, unparsed: the library's parser costs twice as much as
-/// the dump. Returns whether the dump has ended. If it has not, the socket can't be used again.
+/// Passes each message's attributes to `each`. Returns whether the dump has ended. If it has not, the
+/// socket can't be used again.
 fn dump(
     socket: &Socket,
-    kind: u16,
+    kind: libc::c_int,
     mut each: impl FnMut(&[u8]) -> ControlFlow<()>,
 ) -> io::Result<bool> {
-    let length = u32::from(HEADERS);
-    let flags = NLM_F_REQUEST | NLM_F_DUMP;
-    let header = [&length.to_ne_bytes()[..], &kind.to_ne_bytes(), &flags.to_ne_bytes(), &[0; 12]];
-    socket.send(&header.concat(), 0)?;
-    let mut datagram = Vec::with_capacity(32 * 1024);
+    let mut datagram = Vec::with_capacity(raw::DATAGRAM_MAX);
+    raw::emit(kind, NLM_F_DUMP, [0; 4], &[], &mut datagram);
+    socket.send(&datagram, 0)?;
     loop {
         datagram.clear();
         socket.recv(&mut datagram, 0)?;
-        let mut rest = &datagram[..];
-        while let Some(&[a, b, c, d, e, f, .., w, x, y, z]) = rest.get(..HEADERS.into()) {
-            match (u16::from_ne_bytes([e, f]), i32::from_ne_bytes([w, x, y, z])) {
-                (NLMSG_DONE, 0..) => return Ok(true),
-                (NLMSG_DONE | NLMSG_ERROR, code) => {
-                    return Err(io::Error::from_raw_os_error(-code));
+        for reply in raw::replies(&datagram) {
+            match reply {
+                Reply::End(result) => return result.map(|()| true),
+                Reply::Object { attributes, .. } if each(attributes).is_break() => {
+                    return Ok(false);
                 }
-                _ => {}
+                Reply::Object { .. } => {}
             }
-            let length = u32::from_ne_bytes([a, b, c, d]) as usize;
-            if each(rest.get(HEADERS.into()..length).ok_or(io::ErrorKind::InvalidData)?).is_break()
-            {
-                return Ok(false);
-            }
-            rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
         }
     }
+}
+
+/// The processor time of the calling thread so far, by which scans are paced.
+#[must_use]
+pub fn cpu_time() -> Duration {
+    clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from).unwrap_or_default()
 }

@@ -88,7 +88,8 @@ pub async fn give_second_opinions() -> io::Result<()> {
     let key = |server: SocketAddr, slot| (server.ip(), server.port(), slot);
     let mut running = BTreeMap::<_, Running>::new();
     let mut probes = FuturesUnordered::new();
-    let (mut is_listening, mut idle_at) = (false, Instant::now());
+    let mut is_listening = false;
+    let mut idle_at = Instant::now();
     loop {
         tokio::select! {
             Some((query, sources, waiter)) = requests.recv() => {
@@ -101,8 +102,11 @@ pub async fn give_second_opinions() -> io::Result<()> {
                 let first = rand::random_range(0..SLOTS);
                 let mut slots = (first..SLOTS).chain(0..first);
                 let free = slots.find(|slot| !running.contains_key(&key(server, *slot)));
+                let Some(slot) = free else { continue };
                 is_listening = is_listening || asker.socket.listen(true).is_ok();
-                let Some(slot) = free.filter(|_| is_listening) else { continue };
+                if !is_listening {
+                    continue;
+                }
                 let (replies, received) = mpsc::channel(QUEUED_REPLIES);
                 let (waiting, waiters) = watch::channel(vec![waiter]);
                 let probe = Running { query: query.clone(), replies, waiting };
@@ -157,9 +161,12 @@ impl Asker<'_> {
         let hop = NextHop::to(&*self.kernel.lock().await, *server, source).await?;
         let Some(hop) = hop else { return ask_own_host(*server, question) };
         let own = source.bindto.unwrap_or_else(|| sources.in_place_of(hop.source, server.ip()));
-        let (server, question) = (*server, question.clone());
+        let server = *server;
+        let question = question.clone();
         let exchange = Exchange { own, server, question, slot, nonce: rand::random() };
-        let (mut has_looked, mut has_sent, mut is_alive) = (false, false, false);
+        let mut has_looked = false;
+        let mut has_sent = false;
+        let mut is_alive = false;
         for attempt in 0..ATTEMPTS {
             let try_once = async {
                 let mac = self.resolve(&hop, &mut has_looked).await?;

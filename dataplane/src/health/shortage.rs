@@ -74,7 +74,8 @@ impl<'a> Doubt<'a> {
     /// Asks the server with a bare probe, and returns the datagram that it replies with, if any.
     pub(super) async fn ask(&self, question: Question) -> Result<Vec<u8>, CheckError> {
         let Target { address, source, sources, .. } = self.target;
-        let (mut server, mut limit) = (*address, self.target.limit);
+        let mut server = *address;
+        let mut limit = self.target.limit;
         match question {
             Question::Echo => server.set_port(0),
             Question::Handshake => limit = self.target.handshake_limit(),

@@ -15,7 +15,7 @@ use crate::netlink::netfilter::{ask_family, ask_nftables};
 use crate::netlink::nftables::NftSocket;
 
 pub use leasehold_dataplane_core::firewall::{
-    Dropping, FirewalldEffect, Manager, SET_CONNTRACK, barred_fallback, nat_servers,
+    Dropping, FirewalldEffect, Manager, SET_CONNTRACK, barred_fallback, has_nat, nat_servers,
 };
 
 const TRIES: usize = 5;

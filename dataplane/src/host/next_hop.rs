@@ -76,7 +76,9 @@ impl NextHop {
         if route.header.kind == RouteType::Local {
             return Ok(None);
         }
-        let (mut own, mut link, mut neighbour) = (source.bindto, None, Some(to.ip()));
+        let mut own = source.bindto;
+        let mut link = None;
+        let mut neighbour = Some(to.ip());
         for attribute in &route.attributes {
             if let RouteAttribute::PrefSource(picked) = attribute {
                 own = own.or(address(picked));

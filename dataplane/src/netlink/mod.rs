@@ -6,6 +6,8 @@ pub(crate) mod decode;
 pub(crate) mod netfilter;
 pub(crate) mod nftables;
 
+pub(crate) mod raw;
+
 use std::ops::{Deref, DerefMut};
 
 use futures::StreamExt;

@@ -5,21 +5,18 @@
 use std::io;
 
 use netlink_packet_core::{
-    DefaultNla, Emitable, NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP, NLM_F_REQUEST,
-    NLMSG_DONE, NLMSG_ERROR, NetlinkBuffer, NetlinkHeader, NlasIterator,
+    DefaultNla, Emitable, NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP,
 };
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use nix::sys::socket::{setsockopt, sockopt};
 
+use super::raw::{self, DATAGRAM_MAX, Reply, attribute, attributes, emit, text};
+
 /// The first attribute of every kind of object is its table's name.
 pub(crate) const TABLE_NAME: u16 = 1;
+pub(crate) const TABLE_FLAGS: u16 = 2;
 const GENERATION_ID: u16 = 1;
-
-/// The length of `struct nfgenmsg`, which precedes the attributes.
-const NETFILTER_HEADER: usize = 4;
-/// The kernel makes no longer part of a dump.
-const DATAGRAM_MAX: usize = 32 << 10;
 
 /// A request or an object: its `NFT_MSG_*` number, and its attributes.
 #[derive(Clone, Debug)]
@@ -63,21 +60,6 @@ impl Message {
         let kind = libc::NFNL_SUBSYS_NFTABLES << 8 | self.kind;
         emit(kind, flags, [libc::NFPROTO_INET as u8, 0, 0, 0], &self.attributes, bytes);
     }
-}
-
-pub(crate) fn attributes(bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
-    NlasIterator::new(bytes).map_while(Result::ok).map(|found| {
-        let (kind, end) = (found.kind(), usize::from(found.length()));
-        (kind, &found.into_inner()[4..end])
-    })
-}
-
-pub(crate) fn attribute(bytes: &[u8], wanted: u16) -> Option<&[u8]> {
-    attributes(bytes).find_map(|(kind, value)| (kind == wanted).then_some(value))
-}
-
-pub(crate) fn text(value: &[u8]) -> Option<&str> {
-    std::ffi::CStr::from_bytes_until_nul(value).ok()?.to_str().ok()
 }
 
 /// A socket in the network namespace of the thread that opened it. Keep it, since closing one waits
@@ -150,47 +132,21 @@ impl NftSocket {
         loop {
             datagram.clear();
             match self.0.recv(&mut datagram, 0) {
-                Ok(_) => failure = failure.or(parse(&datagram, &mut replies)),
+                Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => failure = Some(error),
                 Err(error) => return Err(error),
             }
+            for reply in raw::replies(&datagram) {
+                match reply {
+                    Reply::Object { kind, attributes } => {
+                        let kind = (kind & 0xff).into();
+                        replies.push(Message { kind, attributes: attributes.to_vec() });
+                    }
+                    Reply::End(result) => failure = failure.or(result.err()),
+                }
+            }
         }
         failure.map_or(Ok(replies), Err)
     }
-}
-
-/// Adds the objects in a datagram to `replies`, and returns its first error.
-fn parse(mut datagram: &[u8], replies: &mut Vec<Message>) -> Option<io::Error> {
-    let mut failure = None;
-    while let Ok(reply) = NetlinkBuffer::new_checked(datagram) {
-        let payload = reply.payload();
-        if [NLMSG_ERROR, NLMSG_DONE].contains(&reply.message_type()) {
-            let code = payload.first_chunk().map_or(0, |code| i32::from_ne_bytes(*code));
-            failure = failure.or((code < 0).then(|| io::Error::from_raw_os_error(-code)));
-        } else if let Some(attributes) = payload.get(NETFILTER_HEADER..) {
-            let kind = (reply.message_type() & 0xff).into();
-            replies.push(Message { kind, attributes: attributes.to_vec() });
-        }
-        datagram =
-            datagram.get((reply.length() as usize).next_multiple_of(4)..).unwrap_or_default();
-    }
-    failure
-}
-
-fn emit(
-    kind: libc::c_int,
-    flags: u16,
-    netfilter_header: [u8; NETFILTER_HEADER],
-    attributes: &[u8],
-    bytes: &mut Vec<u8>,
-) {
-    let mut header = NetlinkHeader::default();
-    let (start, length) = (bytes.len(), header.buffer_len());
-    (header.message_type, header.flags) = (kind as u16, NLM_F_REQUEST | flags);
-    header.length = (length + NETFILTER_HEADER + attributes.len()) as u32;
-    bytes.resize(start + length, 0);
-    header.emit(&mut bytes[start..]);
-    bytes.extend_from_slice(&netfilter_header);
-    bytes.extend_from_slice(attributes);
 }

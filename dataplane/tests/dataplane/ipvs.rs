@@ -144,7 +144,7 @@ fn refused_timeouts_do_not_block_services() -> Result<()> {
 fn again_with_a_broken_nft() -> Result<()> {
     let folder = tempfile::tempdir().map_err(any)?;
     let nft = folder.path().join("nft");
-    let script = "#!/bin/sh\n[ \"$*\" = 'list tables' ] && exit\necho broken >&2; exit 1\n";
+    let script = "#!/bin/sh\n[ \"$*\" = 'list chains inet' ] && exit\necho broken >&2; exit 1\n";
     std::fs::write(&nft, script).map_err(any)?;
     std::fs::set_permissions(&nft, std::fs::Permissions::from_mode(0o755)).map_err(any)?;
     let path = std::env::var("PATH").map_err(any)?;

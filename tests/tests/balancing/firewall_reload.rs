@@ -57,7 +57,8 @@ fn breaks_nothing(layout: Layout, copies: usize) -> Result<()> {
     wait_for_tables(&site, |tables| tables.matches("-copy").count() == copies)?;
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let (client, is_over) = (&site.cluster.client, &is_over);
+        let client = &site.cluster.client;
+        let is_over = &is_over;
         let askers = [0, 1].map(|nth| site.layout.address(nth)).map(|to| {
             scope.spawn(move || {
                 let rounds = (0..10_000).take_while(|_| !is_over.load(Relaxed));

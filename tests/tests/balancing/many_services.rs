@@ -35,6 +35,12 @@ fn thousands_of_services_are_served_moved_and_drained_without_loading_them_again
     };
     until("the standby's chains", LATER, || list("s-t_192.168.1.100_3999"))?;
     assert!(!list("services").expect("a chain").contains("goto"), "no packet reaches them");
+    for node in site.cluster.nodes() {
+        until("the copy that outlasts a reload of the firewall", LATER, || {
+            let chains = node.host.run("nft", &["list chains"]).expect("nft");
+            (chains.matches("chain balancer-is-missing").count() == 2).then_some(())
+        })?;
+    }
 
     let translations =
         || std::fs::read_to_string(&scripts).expect("a log").matches("counter dnat").count();

@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
-use leasehold_lab::{Host, Program, Result, find_binary, wrap_binary};
+use leasehold_lab::{Host, Program, Result, find_binary};
 use leasehold_tests::Folder;
+use leasehold_tests::nftables::wrap_nft;
 
 const INSTANCE: &str = "VI_1";
 const HANGS: &str = "exec sleep 20";
@@ -30,14 +31,11 @@ impl Site {
     fn start(fault: &str) -> Result<Site> {
         let folder = Folder::writable();
         let at = folder.display();
-        let nft = format!(
-            "#!/bin/sh\nif [ -e {at}/$DIRECTOR.broken ]; then\n\
-             case \"$*\" in *-f*) touch {at}/$DIRECTOR.hit; {fault} ;; esac\nfi\n\
-             exec /usr/sbin/nft \"$@\"\n"
+        let before = format!(
+            "if [ -e {at}/$DIRECTOR.broken ]; then\n\
+             case \"$*\" in *-f*) touch {at}/$DIRECTOR.hit; {fault} ;; esac\nfi"
         );
-        folder.program("nft", &nft);
-        let lines = format!("export PATH={at}:$PATH DIRECTOR=${{2##*/}}");
-        let binary = wrap_binary(&folder.join("leasehold"), &lines)?;
+        let binary = wrap_nft(&folder, &before)?;
         let plan = Plan { binary, subnet6: Some("fd77::/64"), ..Plan::new(find_binary()?) };
         let cluster = Cluster::start(&plan)?;
         for node in cluster.nodes() {

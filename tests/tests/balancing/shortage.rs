@@ -9,9 +9,10 @@ use std::time::Duration;
 use leasehold_lab::cluster::{Cluster, Plan};
 use leasehold_lab::peers::nginx::Nginx;
 use leasehold_lab::site::{LATER, NatSite, plan, table};
-use leasehold_lab::vm::{Job, Kernel, inside, with_module_in};
+use leasehold_lab::vm::{Job, Kernel, inside};
 use leasehold_lab::{Host, Result, Scratch, find_binary, until};
 use leasehold_tests::http::wait_for_metric;
+use leasehold_tests::nftables::with_ipvs_and_nftables;
 use leasehold_tests::root;
 
 const PORTS: u32 = 64_512;
@@ -214,7 +215,7 @@ fn a_full_table_hides_no_change_and_takes_no_server_out() -> Result<()> {
 
 #[test]
 fn a_full_table_takes_only_a_dead_server_out_with_ipvs() -> Result<()> {
-    with_module_in(Kernel::Emulated, "ip_vs", || {
+    with_ipvs_and_nftables(|| {
         let (mut site, _responders) = start(&[r#"type = "tcp", delay_loop_ms = 2000"#])?;
         until("the services", LATER, || {
             table(&site.cluster, 0).ok().filter(|rows| rows.len() == 8)
@@ -253,7 +254,8 @@ fn source_ports_are_named_from_70_per_cent_and_their_lack_takes_no_server_out() 
 #[test]
 fn a_lack_of_descriptors_takes_no_server_out_and_hides_no_dead_one() -> Result<()> {
     let (mut site, _responders) = start(&[CHECKS[0], CHECKS[4]])?;
-    let (host, pid) = (director(&site).clone(), site.cluster.daemon(0)?.pid().to_string());
+    let host = director(&site).clone();
+    let pid = site.cluster.daemon(0)?.pid().to_string();
     let limit = |files: u32| host.run("prlimit", &["--pid", &pid, &format!("--nofile={files}:")]);
     limit(3)?;
     site.cluster.daemon(0)?.wait_for_line("it has run out of file descriptors", LATER)?;
@@ -280,7 +282,9 @@ fn a_holder_with_a_full_table_keeps_its_lease_and_sends_adverts() -> Result<()> 
     let holder = cluster.settled(NatSite::INSTANCE)?;
     cluster.eventually_prints(holder, &["health"], "OK")?;
     let epoch = || cluster.instance(NatSite::INSTANCE).map(|instance| instance["epoch"].clone());
-    let (before, host, other) = (epoch(), &cluster.nodes()[holder].host, (holder + 1) % 3);
+    let before = epoch();
+    let host = &cluster.nodes()[holder].host;
+    let other = (holder + 1) % 3;
 
     fill_table(host)?;
     let status = wait_for_problem(cluster, other, "The load would follow, so the instance stays")?;

@@ -97,7 +97,8 @@ impl Site {
             cluster.lan.attach(host, "eth0", nth)?;
             [80, 5060, 40_000].into_iter().try_for_each(|port| serve(host, port))?;
         }
-        let (far, back) = (Host::new("far")?, Lan::new("back", "10.9.0.0/24", Some("fd09::/64"))?);
+        let far = Host::new("far")?;
+        let back = Lan::new("back", "10.9.0.0/24", Some("fd09::/64"))?;
         back.attach(&far, "eth0", 8)?;
         serve(&far, 80)?;
         for (node, nth) in cluster.nodes()[..2].iter().zip(1..) {
@@ -170,7 +171,8 @@ fn assert_sources(site: &Site, holder: usize) -> Result<()> {
             let reply = ask(&udp_socket(&site.cluster.client, client, at(front, 100, port)));
             assert!(seen_from(front, port, &[100]).contains(&reply.expect("a reply")));
         }
-        let (own, other) = (holder + 1, 2 - holder);
+        let own = holder + 1;
+        let other = 2 - holder;
         let with_directors = [
             format!("ds{own} 8080 {}", client(front)),
             format!("ds{other} 8080 {front}{own}"),
@@ -260,7 +262,9 @@ fn assert_refused_and_named(site: &Site, front: &str, real: SocketAddr) -> Resul
 }
 
 fn a_server_without_a_way_back(dataplane: &'static str, family: usize) -> Result<()> {
-    let (site, front, back) = (Site::start(dataplane)?, FRONT[family], BACK[family]);
+    let site = Site::start(dataplane)?;
+    let front = FRONT[family];
+    let back = BACK[family];
     assert_refused_and_named(&site, front, at(back, 8, 80))?;
     let mended = service(front, 80, &format!("source_nat = [\"{back}100\"]"), &[at(back, 8, 80)]);
     site.cluster.apply("toml", &site.config(&mended).replace("::102/64\"]", BACK_VIPS))?;
@@ -269,7 +273,8 @@ fn a_server_without_a_way_back(dataplane: &'static str, family: usize) -> Result
 }
 
 fn a_server_that_has_the_vip(dataplane: &'static str, family: usize) -> Result<()> {
-    let (site, front) = (Site::start(dataplane)?, FRONT[family]);
+    let site = Site::start(dataplane)?;
+    let front = FRONT[family];
     let server = &site.near[0];
     server.sysctl("net.ipv4.conf.all.arp_ignore", "1")?;
     server.sysctl("net.ipv4.conf.all.arp_announce", "2")?;

@@ -2,7 +2,7 @@
 
 use leasehold_model::{Config, Dataplane, VirtualServer};
 
-use crate::firewall::nat_servers;
+use crate::firewall::has_nat;
 
 const BYTES_PER_ENTRY: u64 = 512;
 const SHARE_OF_MEMORY: u64 = 16;
@@ -41,6 +41,6 @@ pub fn needs_conntrack(
     let choice = config.global.dataplane;
     let is_nftables = choice == Dataplane::Nftables || (choice == Dataplane::Auto && !has_ipvs);
     let servers = || config.virtual_servers.iter();
-    servers().any(|server| nat_servers(server).next().is_some())
+    servers().any(has_nat)
         && (is_nftables || servers().any(VirtualServer::has_source_nat) || ipvs_tracks())
 }

@@ -28,6 +28,13 @@ pub(super) fn ports_of(server: &VirtualServer, address: IpAddr, port: u16) -> Po
 }
 
 impl PortLookups {
+    /// All of `sets` have the same value.
+    pub(super) fn of(sets: &[PortSet], value: &str) -> Self {
+        let mut lookups = Self::default();
+        sets.iter().for_each(|ports| lookups.insert(ports, value));
+        lookups
+    }
+
     pub(super) fn insert(&mut self, PortSet { address, protocols, ports }: &PortSet, value: &str) {
         for (protocol, range) in
             protocols.iter().flat_map(|of| ports.iter().map(move |at| (of, at)))

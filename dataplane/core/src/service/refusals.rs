@@ -96,10 +96,8 @@ pub fn closed_ports(table: &Table) -> Vec<PortSet> {
 pub fn closed_table(closed: &[PortSet]) -> Contents {
     let mut contents = Contents::default();
     if !closed.is_empty() {
-        let mut lookups = PortLookups::default();
-        closed.iter().for_each(|ports| lookups.insert(ports, "goto refuse"));
         // IPVS gives a packet with the operator's mark to the service of that mark.
-        let rules = lookups.rules("meta mark 0", "vmap").collect();
+        let rules = PortLookups::of(closed, "goto refuse").rules("meta mark 0", "vmap").collect();
         contents.add_base_chain("input", "filter hook input priority 96", rules);
         let refuse = "tcp flags & (syn | ack) == syn reject with tcp reset";
         contents.add_chain("refuse", vec![refuse.to_owned()]);

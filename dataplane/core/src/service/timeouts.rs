@@ -5,10 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_model::{Config, Protocol, ServiceMatch, VirtualServer};
+use leasehold_model::{Config, Protocol, ServiceMatch};
 
 use super::nft::{Contents, set};
 use super::port_lookups::{PortLookups, ports_of};
+use crate::firewall::has_nat;
 
 /// The longest round trip of a client that still gets in, since a repeated SYN or SYN-ACK does not
 /// start this time anew. A real server's source ports then bear 6,000 forged SYNs a second.
@@ -66,8 +67,4 @@ pub fn timeout_table(config: &Config) -> Contents {
         contents.add_chain(name, vec![format!("meta l4proto tcp ct timeout set \"{name}\"")]);
     }
     contents
-}
-
-fn has_nat(server: &VirtualServer) -> bool {
-    crate::firewall::nat_servers(server).next().is_some()
 }

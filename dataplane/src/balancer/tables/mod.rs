@@ -13,7 +13,7 @@ mod rules;
 
 pub(crate) use own_table::{OwnTable, delete};
 pub use program::NftError;
-pub(crate) use program::nft;
+pub(crate) use program::{list_chains, nft};
 pub(crate) use rules::Rule;
 pub use side_tables::{SideRules, SideTables};
 pub use whole_table::WholeTable;

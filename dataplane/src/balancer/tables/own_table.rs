@@ -8,10 +8,9 @@ use leasehold_dataplane_core::service::{Change, Contents};
 
 use super::program::{NftError, nft};
 use super::rules::{self, CHAIN_NAME, Rule};
-use crate::netlink::nftables::{Message, NftSocket};
+use crate::netlink::nftables::{Message, NftSocket, TABLE_FLAGS};
 
 // From `linux/netfilter/nf_tables.h`.
-const TABLE_FLAGS: u16 = 2;
 const TABLE_HANDLE: u16 = 4;
 const CHAIN_POLICY: u16 = 5;
 const DROP: &[u8] = &[0; 4];

@@ -11,12 +11,11 @@ use std::io;
 
 use leasehold_dataplane_core::service::Contents;
 
-use super::program::{NftError, nft};
+use super::program::{NftError, list_chains, nft};
 use super::rules::{CHAIN_NAME, RULE_CHAIN, RULE_EXPRESSIONS, RULE_USER_DATA};
-use crate::netlink::nftables::{Message, NftSocket};
+use crate::netlink::nftables::{Message, NftSocket, TABLE_FLAGS};
 
 // From `linux/netfilter/nf_tables.h`. The kernel refuses some of the other attributes that it dumps.
-const TABLE_FLAGS: u16 = 2;
 const OWNER: u32 = 2;
 /// The name, hook, policy and type.
 const CHAIN: [u16; 4] = [3, 4, 5, 7];
@@ -44,15 +43,15 @@ impl OwnedCopy {
     pub(super) fn open(original: &'static str) -> Result<Self, NftError> {
         let copy = Self { original, name: format!("{original}-copy "), socket: NftSocket::open()? };
         copy.socket.transact(&[copy.creation()])?;
-        let tables = nft(&["list", "tables"], "")?;
-        let listed = tables.lines().filter(|line| line.contains(copy.name.trim_end()));
-        let saved = String::from_iter(listed.map(|table| format!("{table} {{\nflags owner\n}}\n")));
-        nft(&["--check", "-f", "-"], &saved)?;
+        let listing = list_chains()?;
+        let heading = listing.lines().find(|line| line.contains(copy.name.trim_end()));
+        let heading = heading.ok_or_else(|| io::Error::other("nft does not list the copy"))?;
+        nft(&["--check", "-f", "-"], &format!("{heading}\nflags owner\n}}\n"))?;
         Ok(copy)
     }
 
-    /// Replaces the copy's rules with those of the original, which has `contents`, in one transaction. `is_complete` is
-    /// asked once the original has been read.
+    /// Replaces the copy's rules with those of the original, which has `contents`, in one
+    /// transaction. `is_complete` is asked once the original has been read.
     pub(super) fn update(
         &self,
         contents: &Contents,

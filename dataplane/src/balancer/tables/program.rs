@@ -26,6 +26,12 @@ pub enum NftError {
 /// A longer script gets more time. This many bytes take less than a second on an idle machine.
 const BYTES_PER_LIMIT: usize = 2 << 20;
 
+/// The tables of the family `inet`, with their chains. For `list tables`, `nft` 1.0.6 reads all rules,
+/// which takes seconds with thousands of services.
+pub(crate) fn list_chains() -> Result<String, NftError> {
+    nft(&["list", "chains", "inet"], "")
+}
+
 /// Runs `nft`, and returns its output.
 pub(crate) fn nft(arguments: &[&str], input: &str) -> Result<String, NftError> {
     let limit = LIMIT * u32::try_from(input.len() / BYTES_PER_LIMIT + 1).unwrap_or(1);

@@ -3,7 +3,8 @@
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 
-use crate::netlink::nftables::{Message, NftSocket, attribute, attributes, text};
+use crate::netlink::nftables::{Message, NftSocket};
+use crate::netlink::raw::{attribute, attributes, text};
 
 // From `linux/netfilter/nf_tables.h`.
 pub(super) const CHAIN_NAME: u16 = 3;

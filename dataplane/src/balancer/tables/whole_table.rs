@@ -65,7 +65,13 @@ impl WholeTable {
             }
             None => self.table.insert(OwnTable::open(self.name)?),
         };
+        if table.is_in_place() && table.needs_verifying() {
+            table.verify()?;
+        }
+        let mut change = None;
         if *contents != self.written {
+            let before = std::mem::replace(&mut self.written, contents.clone());
+            change = Some(Change::new(before, contents.clone()));
             self.copying = match std::mem::replace(&mut self.copying, Copying::Unwanted) {
                 Copying::Unwanted => Copying::Unwanted,
                 Copying::Done(copy) | Copying::Due(Some(copy)) if !contents.is_empty() => {
@@ -74,14 +80,9 @@ impl WholeTable {
                 Copying::Done(_) | Copying::Due(_) | Copying::Failed(_) => Copying::Due(None),
             };
         }
-        if table.is_in_place() && table.needs_verifying() {
-            table.verify()?;
-        }
-        let before = std::mem::replace(&mut self.written, contents.clone());
-        let change = Change::new(before, contents.clone());
         let is_done = !contents.is_empty()
             && table.is_in_place()
-            && (change.is_empty() || table.change(&change).is_ok());
+            && change.is_none_or(|change| table.change(&change).is_ok());
         if !is_done {
             table.write(contents)?;
         }

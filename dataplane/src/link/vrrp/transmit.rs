@@ -107,7 +107,10 @@ impl Transmitter {
     ) -> io::Result<()> {
         let is_full = || conntrack_usage().is_some_and(|(count, max)| count * 100 > max * 99);
         let is_shortage = error.raw_os_error() == Some(libc::EPERM) && is_full();
-        let mac = Ip::group_mac(destination).filter(|_| is_shortage).ok_or(error)?;
+        if !is_shortage {
+            return Err(error);
+        }
+        let mac = Ip::group_mac(destination).ok_or(error)?;
         let socket = self.bare.take().map_or_else(BareSocket::open, Ok)?;
         let packet = match source {
             IpAddr::V4(_) => bytes,

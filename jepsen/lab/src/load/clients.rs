@@ -54,7 +54,9 @@ impl Clients {
     pub fn start(host: &Host, plan: Plan) -> Result<Clients> {
         let work = move |epoll, stop: &AtomicBool| {
             plan.is_pinned.then(|| pin(0)).transpose()?;
-            let (open, tally, buffer) = (BTreeMap::new(), Tally::new(now_ns()), vec![0; 1 << 18]);
+            let open = BTreeMap::new();
+            let tally = Tally::new(now_ns());
+            let buffer = vec![0; 1 << 18];
             Ok(Run { plan, epoll, open, tally, buffer, begun: 0, is_ending: false }.run(stop))
         };
         Worker::spawn(host, "load-clients", work).map(Clients)
@@ -100,7 +102,8 @@ struct Run {
 
 impl Run {
     fn run(mut self, stop: &AtomicBool) -> Tally {
-        let (mut events, start_ns) = ([EpollEvent::empty(); 256], now_ns());
+        let mut events = [EpollEvent::empty(); 256];
+        let start_ns = now_ns();
         let mut swept_ns = start_ns;
         while !(self.is_ending && self.open.is_empty()) {
             self.is_ending = stop.load(Ordering::Relaxed);
@@ -194,7 +197,8 @@ impl Run {
 
     /// Gives up old requests, and sends the sessions' next ones.
     fn sweep(&mut self) {
-        let (work, now) = (self.plan.work, now_ns());
+        let work = self.plan.work;
+        let now = now_ns();
         let is_idle = |it: &Connection| work == Work::Session && it.step == Step::Answered;
         self.open.retain(|_, connection| !(self.is_ending && is_idle(connection)));
         let mut over = Vec::new();

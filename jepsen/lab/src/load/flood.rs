@@ -31,7 +31,9 @@ pub fn syn_flood(host: &Host, to: SocketAddr, rate: u64, span: Duration) -> Resu
 fn send(to: SocketAddr, rate: u64, span: Duration) -> io::Result<u64> {
     let whole_packets = Protocol::from(nix::libc::IPPROTO_RAW);
     let socket = Socket::new(Domain::for_address(to), Type::RAW, Some(whole_packets))?;
-    let (host, begun, mut sent) = (SocketAddr::new(to.ip(), 0).into(), Instant::now(), 0);
+    let host = SocketAddr::new(to.ip(), 0).into();
+    let begun = Instant::now();
+    let mut sent = 0;
     while begun.elapsed() < span {
         if sent >= begun.elapsed().as_millis() as u64 * rate / 1000 {
             std::thread::sleep(Duration::from_millis(1));

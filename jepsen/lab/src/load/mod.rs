@@ -50,7 +50,8 @@ pub fn add_client_addresses(host: &Host) -> Result<()> {
 /// Binds a thread to the first CPU of this process. 0 is the calling thread.
 pub fn pin(thread: i32) -> Result<()> {
     let pin = || {
-        let (allowed, mut one) = (sched_getaffinity(Pid::this())?, CpuSet::new());
+        let allowed = sched_getaffinity(Pid::this())?;
+        let mut one = CpuSet::new();
         one.set((0..CpuSet::count()).find(|cpu| allowed.is_set(*cpu) == Ok(true)).unwrap_or(0))?;
         sched_setaffinity(Pid::from_raw(thread), &one)
     };
@@ -85,7 +86,8 @@ impl<T: Send + 'static> Worker<T> {
         let epoll =
             Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC).map_err(LabError::errno("epoll"))?;
         let stop = Arc::new(AtomicBool::new(false));
-        let (host, stopping) = (host.clone(), stop.clone());
+        let host = host.clone();
+        let stopping = stop.clone();
         let run = move || host.move_this_thread().and_then(|()| work(epoll, &stopping));
         let thread = std::thread::Builder::new().name(name.to_owned()).spawn(run);
         Ok(Self { stop, thread: Some(thread.map_err(LabError::system("starting a thread"))?) })

@@ -61,7 +61,9 @@ fn serve(listener: &Socket, epoll: &Epoll, stop: &AtomicBool) -> io::Result<()> 
     let readable =
         |socket: &Socket| EpollEvent::new(EpollFlags::EPOLLIN, socket.as_raw_fd() as u64);
     epoll.add(listener, readable(listener))?;
-    let (mut events, mut open, mut swept_ns) = ([EpollEvent::empty(); 256], BTreeMap::new(), 0);
+    let mut events = [EpollEvent::empty(); 256];
+    let mut open = BTreeMap::new();
+    let mut swept_ns = 0;
     let flags = nix::libc::SOCK_NONBLOCK | nix::libc::SOCK_CLOEXEC;
     while !stop.load(Ordering::Relaxed) {
         let ready = epoll.wait(&mut events, POLL_INTERVAL_MS).unwrap_or(0);

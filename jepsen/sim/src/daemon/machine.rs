@@ -187,7 +187,7 @@ async fn bind(
     let (host, mut serving) = (parts.host(), Serving::new());
     loop {
         let has_services = !serving.desired().state.config.virtual_servers.is_empty();
-        let due = serving.poll_timeout().filter(|_| has_services);
+        let due = if has_services { serving.poll_timeout() } else { None };
         let pause = due.unwrap_or_default().since(boot_now());
         tokio::select! {
             biased;

@@ -74,7 +74,8 @@ pub(super) fn inject_all(site: &mut Site, options: &Options) -> Result<Vec<Injec
     let observe = |fault| {
         let sessions = site.clients(site.service, Work::Session, Pace::AtOnce(SESSIONS))?;
         wait_out(SESSIONS_OPEN_WITHIN)?;
-        let (before, begun_ns) = (site.taken_out()?, now_ns());
+        let before = site.taken_out()?;
+        let begun_ns = now_ns();
         let rightly_out = inject(fault, site, options)?;
         wait_out(WATCHED_AFTER)?;
         let broken = sessions.finish()?.total().failed;
@@ -98,7 +99,8 @@ fn inject(fault: Fault, site: &mut Site, options: &Options) -> Result<usize> {
         }
         Fault::Move(to) => {
             let cluster = site.cluster().expect("only Leasehold moves");
-            let (node, vip) = (&cluster.nodes()[to], format!(" {}/", site.service.ip()));
+            let node = &cluster.nodes()[to];
+            let vip = format!(" {}/", site.service.ip());
             let has_vip = || node.host.ip("-brief address").is_ok_and(|all| all.contains(&vip));
             require(!has_vip(), format!("{} has the VIP already", node.name))?;
             cluster.cli(to, &["move", INSTANCE, "--to", &node.name])?;

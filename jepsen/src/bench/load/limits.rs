@@ -38,25 +38,29 @@ pub(super) fn run(binary: &Path, options: &Options, print: impl Fn(&str)) -> Res
 
 fn overload(site: &Site, options: &Options) -> Result<(String, bool)> {
     let cluster = site.cluster().expect("HAProxy is left out");
-    let (rate, epoch, before) = (2 * options.rate(site.balancer), site.epoch()?, site.taken_out()?);
+    let rate = 2 * options.rate(site.balancer);
+    let epoch = site.epoch()?;
+    let before = site.taken_out()?;
     let clients = site.clients(site.service, Work::ServerCloses, Pace::Rate(rate))?;
     let due_ns = now_ns() + nanos(Duration::from_secs(options.seconds));
-    let (mut named, mut percent) = (BTreeSet::new(), 0);
+    let mut named = BTreeSet::new();
+    let mut percent = 0;
     while now_ns() < due_ns {
         wait_out(STATUS_INTERVAL)?;
         let status = cluster.cli(0, &["status", "--json"]).unwrap_or_default();
         named.extend(CAUSES.into_iter().filter(|cause| status.contains(cause)));
         percent = percent.max(100 * site.conntrack("count")? / site.conntrack("max")?);
     }
-    let (end_ns, later) =
-        (now_ns(), site.clients(site.service, Work::ServerCloses, Pace::Rate(RATE_AFTER))?);
+    let end_ns = now_ns();
+    let later = site.clients(site.service, Work::ServerCloses, Pace::Rate(RATE_AFTER))?;
     let counts @ Counts { requests, failed, slow } = clients.finish()?.total();
     let after_ns = |seconds| end_ns + nanos(Duration::from_secs(seconds));
     wait_out(Duration::from_nanos(after_ns(WATCHED_AFTER_S).saturating_sub(now_ns())))?;
     let later = later.finish()?;
     let back_s =
         (0..WATCHED_AFTER_S).find(|from| is_borne(later.during(after_ns(*from)..u64::MAX)));
-    let (taken_out, has_held) = (site.taken_out()? - before, site.epoch()? == epoch);
+    let taken_out = site.taken_out()? - before;
+    let has_held = site.epoch()? == epoch;
 
     // Plain NAT has no limit but the table, and may stay below it.
     let is_within =

@@ -126,22 +126,27 @@ fn load(
     fault_rows: &mut Vec<String>,
 ) -> Result<bool> {
     let has = |part| options.parts.contains(&part);
-    let (name, rate) = (site.balancer.name(), choose_rate(site, options)?);
+    let name = site.balancer.name();
+    let rate = choose_rate(site, options)?;
     let seconds = if has(Part::Steady) { options.seconds } else { 1 };
-    let (epoch, taken_out_before) = (site.epoch()?, site.taken_out()?);
+    let epoch = site.epoch()?;
+    let taken_out_before = site.taken_out()?;
     let meter = Meter::start(site.process()?);
     let clients = site.clients(site.service, Work::ServerCloses, Pace::Rate(rate))?;
     wait_out(Duration::from_secs(seconds))?;
-    let (end_ns, cpu, entries) =
-        (now_ns(), meter.cpu_percent(site.process()?), site.conntrack("count")?);
-    let (taken_out, has_moved) = (site.taken_out()? - taken_out_before, site.epoch()? != epoch);
+    let end_ns = now_ns();
+    let cpu = meter.cpu_percent(site.process()?);
+    let entries = site.conntrack("count")?;
+    let taken_out = site.taken_out()? - taken_out_before;
+    let has_moved = site.epoch()? != epoch;
     let injected = has(Part::Faults).then(|| faults::inject_all(site, options));
     let tally = clients.finish()?;
 
     let counts @ Counts { requests, failed, slow } = tally.during(0..end_ns);
     let mut good = is_borne(counts) && has_rate(counts, rate, seconds) && taken_out == 0;
     if has(Part::Steady) {
-        let (moves, verdict) = (if has_moved { "some" } else { "none" }, verdict(good));
+        let moves = if has_moved { "some" } else { "none" };
+        let verdict = verdict(good);
         print(&format!(
             "| {name} | {rate} | {requests} | {failed} | {slow} | {taken_out} | {moves} | \
              {entries} | {cpu:.1} | {verdict} |"

@@ -80,7 +80,8 @@ impl Site {
         let plan = Plan { subnet6, ..Plan::as_shipped(binary.to_owned()) };
         let front = if balancer == Balancer::Haproxy {
             let lan = Lan::new("service", plan.subnet, subnet6)?;
-            let (client, host) = (Host::new("client")?, Host::new("rival")?);
+            let client = Host::new("client")?;
+            let host = Host::new("rival")?;
             lan.attach(&client, "eth0", CLIENT)?;
             lan.attach(&host, "eth0", VIP)?;
             let process = start_haproxy(&host, &haproxy_config(service, addresses))?;

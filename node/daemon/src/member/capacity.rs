@@ -61,7 +61,8 @@ async fn watch(Inputs { is_director, state, report, figures }: Inputs) {
     let mut scans = FuturesUnordered::new();
     let mut reported = Vec::new();
     loop {
-        let (state, now) = (state.borrow().clone(), boot_now());
+        let state = state.borrow().clone();
+        let now = boot_now();
         capacity.handle_usage(usage::conntrack(), now);
         if usage::lacks_descriptors() {
             capacity.handle_lack_of_descriptors(now);

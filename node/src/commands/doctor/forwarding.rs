@@ -69,7 +69,7 @@ fn held(settings: &Settings, status: &Status) -> BTreeSet<IpAddr> {
 
 fn holds_nat(settings: &Settings, config: &Config, status: &Status) -> bool {
     let homes = config.vip_index();
-    let nat = config.virtual_servers.iter().filter(|server| nat_servers(server).next().is_some());
+    let nat = config.virtual_servers.iter().filter(|server| firewall::has_nat(server));
     let names: BTreeSet<&str> =
         nat.flat_map(|server| homes.of_server(server)).filter_map(|(_, name)| name).collect();
     let instances = status.instances.iter().filter(|instance| names.contains(&*instance.name));

@@ -72,9 +72,12 @@ impl Finding {
 
     /// For the result of a connection, which this host's own `shortage` may have made fail.
     fn in_doubt(self, shortage: Option<&ListedCondition>) -> Self {
-        let Some(shortage) = shortage.filter(|_| self.verdict != Verdict::Ok) else { return self };
-        let why = &shortage.reason;
-        Self::warning(self.check, format!("can't be tested from this host, since {why}"))
+        match shortage {
+            Some(ListedCondition { reason, .. }) if self.verdict != Verdict::Ok => {
+                Self::warning(self.check, format!("can't be tested from this host, since {reason}"))
+            }
+            Some(_) | None => self,
+        }
     }
 
     fn add_to(&self, sheet: &mut Sheet) {

@@ -53,7 +53,9 @@ impl Ruleset {
                 None => self.services.remove(&key),
             };
             let old_tags = self.renew_tags(key, old.as_ref());
-            let (old, new, tags) = (old.as_ref(), self.services.get(&key), self.tags.get(&key));
+            let old = old.as_ref();
+            let new = self.services.get(&key);
+            let tags = self.tags.get(&key);
             is_shared_stale |= old.map(|it| role(key, it)) != new.map(|it| role(key, it));
             if !old.zip(new).is_some_and(|(a, b)| early_replies::are_same(a, b)) {
                 stale_lists.extend(old.into_iter().chain(new).filter_map(|it| List::of(key, it)));
@@ -125,10 +127,8 @@ impl Ruleset {
 pub fn reload_table(ports: &[PortSet]) -> Contents {
     let mut contents = Contents::default();
     if !ports.is_empty() {
-        let mut lookups = PortLookups::default();
-        ports.iter().for_each(|ports| lookups.insert(ports, "drop"));
         let hook = format!("nat hook prerouting priority {}", LAST_PRIORITY + 1);
-        let rules = lookups.rules("ct state new", "vmap").collect();
+        let rules = PortLookups::of(ports, "drop").rules("ct state new", "vmap").collect();
         contents.add_base_chain("balancer-is-missing", &hook, rules);
     }
     contents

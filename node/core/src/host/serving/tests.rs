@@ -77,7 +77,8 @@ impl Bench {
             group,
         };
         let bindings = vips.into_iter().map(binding).collect();
-        let (epoch, has_substitute) = (Epoch(epoch), self.has_substitute);
+        let epoch = Epoch(epoch);
+        let has_substitute = self.has_substitute;
         let plan = GroupPlan { epoch, bindings, has_substitute, ..GroupPlan::default() };
         self.desired.open.insert(group, plan);
         self.publish();

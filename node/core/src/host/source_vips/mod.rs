@@ -91,15 +91,18 @@ pub fn attempts(
                 if to.port() == 0 {
                     to.set_port(port);
                 }
-                let vips = source.vips(&at).iter().filter(|_| to.port() != 0);
-                paths.extend(vips.map(|vip| SourcePath { vip: *vip, server: to }));
+                if to.port() != 0 {
+                    let vips = source.vips(&at).iter();
+                    paths.extend(vips.map(|vip| SourcePath { vip: *vip, server: to }));
+                }
             }
         }
     }
     if paths.is_empty() {
         return BTreeSet::new();
     }
-    let (homes, ports) = (running.vip_index(), unserved_ports(running));
+    let homes = running.vip_index();
+    let ports = unserved_ports(running);
     let attempt = |path: SourcePath| {
         let (instance, (group, epoch)) = leases.get_key_value(homes.of(path.vip)?)?;
         let port = ports.get(&path.vip).map_or(Some(None), |port| port.map(Some))?;

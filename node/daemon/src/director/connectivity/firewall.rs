@@ -8,7 +8,7 @@ use leasehold_model::{ConnectivityFault, Family, GroupId, NodeId, Problem};
 use leasehold_node_core::placement::networks;
 use leasehold_raft::state::State;
 
-use crate::director::services::forwarding::{dropping_chains, translates};
+use crate::director::services::forwarding::dropping_chains;
 
 /// Only the warnings of a change need to know about firewalld.
 const FIREWALLD_POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -36,7 +36,7 @@ impl FirewallCheck {
         name: &str,
     ) -> Vec<ConnectivityFault> {
         let config = state.balanced_config();
-        let has_nat = config.virtual_servers.iter().any(translates);
+        let has_nat = config.virtual_servers.iter().any(firewall::has_nat);
         let chains = if has_nat { dropping_chains(&mut self.firewall) } else { Vec::new() };
         if chains.is_empty() {
             self.passed.clear();

@@ -45,7 +45,8 @@ pub(crate) struct Inputs {
 
 /// Runs until the daemon closes the input channels.
 pub(crate) async fn run(inputs: Inputs) {
-    let (holding, sources) = (inputs.holding.clone(), inputs.sources.clone());
+    let holding = inputs.holding.clone();
+    let sources = inputs.sources.clone();
     let report = inputs.report.clone();
     let (wanted, changes) = watch::channel(BTreeSet::new());
     tokio::join!(list_paths(inputs, wanted), try_paths(changes, &holding, &sources, &report));
@@ -134,7 +135,7 @@ async fn try_paths(
                 (attempt, reach)
             });
         }
-        let due = tries.poll_timeout().filter(|_| running.len() < CONCURRENCY);
+        let due = if running.len() < CONCURRENCY { tries.poll_timeout() } else { None };
         let has_changed = tokio::select! {
             changed = wanted.changed() => {
                 changed.ok()?;

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use leasehold_dataplane::IpvsSysctl;
 use leasehold_dataplane::host::firewall::{
-    Dropping, Firewall, FirewalldEffect, SET_CONNTRACK, nat_servers,
+    Dropping, Firewall, FirewalldEffect, SET_CONNTRACK, has_nat,
 };
 use leasehold_dataplane::host::sysctl;
 use leasehold_dataplane::service::{Key, Service};
@@ -39,7 +39,7 @@ impl Forwarding {
         if !state.config.virtual_servers.is_empty() {
             self.firewalld.poll();
         }
-        if !state.config.virtual_servers.iter().any(translates) {
+        if !state.config.virtual_servers.iter().any(has_nat) {
             self.needs_conntrack = false;
             return self.groups.clear();
         }
@@ -86,7 +86,7 @@ impl Forwarding {
     fn affected_groups(&self, state: &State) -> BTreeMap<GroupId, String> {
         let mut groups = BTreeMap::new();
         let homes = state.config.vip_index();
-        for server in state.config.virtual_servers.iter().filter(|server| translates(server)) {
+        for server in state.config.virtual_servers.iter().filter(|server| has_nat(server)) {
             for (entrance, name) in homes.of_server(server) {
                 if let Some(group) = name.and_then(|name| state.groups.get(name))
                     && !groups.contains_key(group)
@@ -107,12 +107,8 @@ impl Forwarding {
     ) -> Option<String> {
         let key = Key::new(entrance, server);
         let obstacle = self.obstacles.get(&key.family())?;
-        translates(server).then(|| format!("{key}: NAT needs packet forwarding, but {obstacle}"))
+        has_nat(server).then(|| format!("{key}: NAT needs packet forwarding, but {obstacle}"))
     }
-}
-
-pub(crate) fn translates(server: &VirtualServer) -> bool {
-    nat_servers(server).next().is_some()
 }
 
 pub(crate) fn dropping_chains(firewall: &mut Firewall) -> Vec<Dropping> {

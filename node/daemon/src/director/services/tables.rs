@@ -141,8 +141,8 @@ impl Tables {
         if vips.is_empty() || !ConnectionKind::Balanced.is_listed(state) {
             return;
         }
-        let (table, tickled) =
-            (ConnectionTable::of(state.config.global.dataplane), self.tickled.clone());
+        let table = ConnectionTable::of(state.config.global.dataplane);
+        let tickled = self.tickled.clone();
         let list = move || match table.clients(&vips, CONNECTIONS_MAX, LISTED_WITHIN) {
             Ok(clients) => drop(tickled.blocking_send(clients)),
             Err(error) => {

@@ -9,13 +9,14 @@ use std::time::Duration;
 
 use leasehold_dataplane::connections::tables::{ConnectionTable, ListError};
 use leasehold_dataplane::connections::tickle::ClientConnection;
+use leasehold_dataplane::connections::usage::cpu_time;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::Dataplane;
 use leasehold_node_core::host::tickles::{ByVip, CONNECTIONS_MAX, ConnectionKind, Scans, by_vip};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
-use super::{Handled, Inputs, Tickler, cpu_time};
+use super::{Handled, Inputs, Tickler};
 
 /// A scan that takes longer is given up, and the earlier lists stay.
 const SCAN_WITHIN: Duration = Duration::from_secs(5);

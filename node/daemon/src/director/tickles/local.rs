@@ -4,13 +4,14 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use leasehold_dataplane::connections;
+use leasehold_dataplane::connections::usage::cpu_time;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_node_core::host::tickles::{
     ByVip, CONNECTIONS_MAX, ConnectionKind, Scans, Tickles, by_vip,
 };
 use tokio::sync::mpsc;
 
-use super::{Handled, Inputs, Tickler, cpu_time};
+use super::{Handled, Inputs, Tickler};
 
 /// Runs until the kernel thread ends. That thread sends the `stranded` connections of VIPs that have
 /// left, before it resets them.

@@ -22,7 +22,6 @@ use leasehold_node_core::lease::member::Desired;
 use leasehold_raft::network::Channels;
 use leasehold_raft::node::RaftNode;
 use leasehold_raft::state::State;
-use nix::time::{ClockId, clock_gettime};
 use tokio::sync::{mpsc, watch};
 
 use crate::director::holding::Holding;
@@ -154,8 +153,4 @@ impl Tickler {
         let binding = plans.get(&group)?.bindings.iter().find(|binding| binding.address == vip)?;
         Some(binding.interface.clone())
     }
-}
-
-fn cpu_time() -> Duration {
-    clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).map(Duration::from).unwrap_or_default()
 }

@@ -1,0 +1,72 @@
+//! Netfilter's netlink messages with their attributes as bytes. That keeps attributes which the
+//! library does not know, and its parser costs twice as much as a dump of the conntrack table.
+
+use std::io;
+
+use netlink_packet_core::{
+    Emitable, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, NetlinkBuffer, NetlinkHeader, NlasIterator,
+};
+
+/// The length of `struct nfgenmsg`, which precedes the attributes.
+const NETFILTER_HEADER: usize = 4;
+/// The kernel makes no longer part of a dump.
+pub(crate) const DATAGRAM_MAX: usize = 32 << 10;
+
+pub(crate) enum Reply<'a> {
+    Object {
+        kind: u16,
+        attributes: &'a [u8],
+    },
+    /// The end of a dump, or the answer to another request.
+    End(io::Result<()>),
+}
+
+/// Appends a request to `bytes`.
+pub(crate) fn emit(
+    kind: libc::c_int,
+    flags: u16,
+    netfilter_header: [u8; NETFILTER_HEADER],
+    attributes: &[u8],
+    bytes: &mut Vec<u8>,
+) {
+    let mut header = NetlinkHeader::default();
+    header.message_type = kind as u16;
+    header.flags = NLM_F_REQUEST | flags;
+    header.length = (header.buffer_len() + NETFILTER_HEADER + attributes.len()) as u32;
+    let start = bytes.len();
+    bytes.resize(start + header.buffer_len(), 0);
+    header.emit(&mut bytes[start..]);
+    bytes.extend_from_slice(&netfilter_header);
+    bytes.extend_from_slice(attributes);
+}
+
+pub(crate) fn replies(mut datagram: &[u8]) -> impl Iterator<Item = Reply<'_>> {
+    std::iter::from_fn(move || {
+        let reply = NetlinkBuffer::new_checked(datagram).ok()?;
+        let length = (reply.length() as usize).next_multiple_of(4);
+        datagram = datagram.get(length..).unwrap_or_default();
+        let kind = reply.message_type();
+        let payload = reply.payload();
+        if ![NLMSG_ERROR, NLMSG_DONE].contains(&kind) {
+            let attributes = payload.get(NETFILTER_HEADER..).unwrap_or_default();
+            return Some(Reply::Object { kind, attributes });
+        }
+        let code = payload.first_chunk().map_or(0, |code| i32::from_ne_bytes(*code));
+        Some(Reply::End(if code < 0 { Err(io::Error::from_raw_os_error(-code)) } else { Ok(()) }))
+    })
+}
+
+pub(crate) fn attributes(bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+    NlasIterator::new(bytes).map_while(Result::ok).map(|found| {
+        let end = usize::from(found.length());
+        (found.kind(), &found.into_inner()[4..end])
+    })
+}
+
+pub(crate) fn attribute(bytes: &[u8], wanted: u16) -> Option<&[u8]> {
+    attributes(bytes).find_map(|(kind, value)| (kind == wanted).then_some(value))
+}
+
+pub(crate) fn text(value: &[u8]) -> Option<&str> {
+    std::ffi::CStr::from_bytes_until_nul(value).ok()?.to_str().ok()
+}
