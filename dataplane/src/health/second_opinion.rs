@@ -165,20 +165,26 @@ impl Asker<'_> {
         let question = question.clone();
         let exchange = Exchange { own, server, question, slot, nonce: rand::random() };
         let mut has_looked = false;
-        let mut has_sent = false;
+        let Some(mac) = awake::within(*limit, self.resolve(&hop, &mut has_looked)).await else {
+            let is_sure = has_looked && !hop.may_be_tunnel(&*self.kernel.lock().await).await;
+            return Ok(if is_sure {
+                Opinion::Answered(Answer::Unreachable)
+            } else {
+                Opinion::None
+            });
+        };
+        let mac = mac?;
+        let send = |packet: &[u8]| {
+            // A probe from a VIP is given up when its lease ends.
+            if waiters.borrow().iter().all(oneshot::Sender::is_closed) {
+                return Err(io::ErrorKind::BrokenPipe.into());
+            }
+            self.socket.send(hop.link, mac, server.ip(), packet)
+        };
         let mut is_alive = false;
         for attempt in 0..ATTEMPTS {
-            let try_once = async {
-                let mac = self.resolve(&hop, &mut has_looked).await?;
-                let send = |packet: &[u8]| {
-                    // A probe from a VIP is given up when its lease ends.
-                    if waiters.borrow().iter().all(oneshot::Sender::is_closed) {
-                        return Err(io::ErrorKind::BrokenPipe.into());
-                    }
-                    self.socket.send(hop.link, mac, server.ip(), packet)
-                };
-                send(&exchange.request(attempt))?;
-                has_sent = true;
+            send(&exchange.request(attempt))?;
+            let listen = async {
                 loop {
                     let reply = replies.recv().await.ok_or(io::ErrorKind::BrokenPipe)?;
                     // If the reset is lost, the server forgets the handshake later.
@@ -190,18 +196,16 @@ impl Asker<'_> {
                     }
                 }
             };
-            if let Some(opinion) = awake::within(*limit / ATTEMPTS, try_once).await {
+            if let Some(opinion) = awake::within(*limit / ATTEMPTS, listen).await {
                 return opinion;
             }
         }
         Ok(if is_alive {
             Opinion::Answered(Answer::Alive)
-        } else if !has_looked || hop.may_be_tunnel(&*self.kernel.lock().await).await {
+        } else if hop.may_be_tunnel(&*self.kernel.lock().await).await {
             Opinion::None
-        } else if has_sent {
-            Opinion::Silent
         } else {
-            Opinion::Answered(Answer::Unreachable)
+            Opinion::Silent
         })
     }
 
@@ -210,7 +214,7 @@ impl Asker<'_> {
         let mut polls = 0;
         loop {
             let mac = hop.mac(&*self.kernel.lock().await).await?;
-            *has_looked |= mac.is_some() || polls > 2;
+            *has_looked = polls > 2;
             if let Some(mac) = mac {
                 return Ok(mac);
             }
