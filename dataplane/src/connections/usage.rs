@@ -41,10 +41,11 @@ struct Gauges {
     read_at: BootNanos,
 }
 
+static GAUGES: LazyLock<Mutex<Gauges>> = LazyLock::new(Mutex::default);
+
 /// The state of the conntrack table now. All threads share what earlier calls have seen.
 #[must_use]
 pub fn conntrack() -> Usage {
-    static GAUGES: LazyLock<Mutex<Gauges>> = LazyLock::new(Mutex::default);
     let mut gauges = GAUGES.lock().unwrap_or_else(PoisonError::into_inner);
     let Gauges { files, socket, usage, read_at } = &mut *gauges;
     let now = boot_now();
@@ -53,6 +54,11 @@ pub fn conntrack() -> Usage {
         usage.handle_reading(read_size(files).unwrap_or_default(), || read_drops(socket), now);
     }
     *usage
+}
+
+/// Lets [`conntrack`] tell a lack of source ports from the few drops that any busy host has.
+pub fn note_scan(ports: &PortsInUse) {
+    GAUGES.lock().unwrap_or_else(PoisonError::into_inner).usage.handle_scan(ports);
 }
 
 fn read_size(kept: &mut Option<[File; 2]>) -> Option<(u64, u64)> {

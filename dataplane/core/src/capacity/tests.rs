@@ -67,6 +67,18 @@ fn drops_excuse_a_probe_only_if_they_are_recent_and_the_table_is_crowded() {
 }
 
 #[test]
+fn a_busy_hosts_races_excuse_no_probe_until_a_servers_ports_may_have_run_out() {
+    let mut host = Host::default();
+    let begun = host.now;
+    host.read(100_000, 0);
+    host.usage.handle_scan(&[(at("10.9.0.1:80"), 30_000)].into());
+    host.read(105_000, 40);
+    assert_eq!(host.usage.lack_since(begun), None);
+    host.read(115_000, 1);
+    assert_eq!(host.usage.lack_since(begun), Some(Lack::Ports));
+}
+
+#[test]
 fn a_sample_can_end_a_warning_of_ports_but_only_a_whole_scan_begins_it() {
     let mut host = Host::default();
     host.read(40_000, 0);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_model::BootNanos;
 
-use super::{SOURCE_PORTS, WARN_UNTIL};
+use super::{PortsInUse, SOURCE_PORTS, WARN_UNTIL};
 
 /// A drop this long before a probe still counts, since the table is read only now and then.
 const SLACK: Duration = Duration::from_secs(1);
@@ -25,6 +25,8 @@ pub struct Usage {
     pub entries: u64,
     /// 0 without conntrack, or without a limit.
     pub limit: u64,
+    /// The entries that took none of the busiest real server's source ports, at the last scan.
+    other_entries: u64,
     drops: u64,
     /// When the kernel's count of drops was last found changed, and the likely cause.
     dropped: Option<(BootNanos, Lack)>,
@@ -32,7 +34,7 @@ pub struct Usage {
 
 impl Usage {
     /// `drops` reads how many new flows the kernel has dropped or evicted. A few are lost in races on
-    /// any host, so they count only while the table is crowded.
+    /// any host, so they count only while the entries or a server's source ports may have run out.
     pub fn handle_reading(
         &mut self,
         (entries, limit): (u64, u64),
@@ -41,6 +43,7 @@ impl Usage {
     ) {
         let before = *self;
         (self.entries, self.limit) = (entries, limit);
+        self.other_entries = if self.is_crowded() { self.other_entries.min(entries) } else { 0 };
         if !(self.is_crowded() || before.is_crowded()) {
             return;
         }
@@ -48,10 +51,21 @@ impl Usage {
             Some(drops) => std::mem::replace(&mut self.drops, drops) != drops,
             None => self.is_over(99),
         };
-        if has_dropped {
-            let is_full = self.is_over(90) || before.is_over(90);
-            self.dropped = Some((now, if is_full { Lack::Entries } else { Lack::Ports }));
+        if has_dropped && (self.is_over(90) || before.is_over(90)) {
+            self.dropped = Some((now, Lack::Entries));
+        } else if has_dropped && (self.may_lack_ports() || before.may_lack_ports()) {
+            self.dropped = Some((now, Lack::Ports));
         }
+    }
+
+    pub fn handle_scan(&mut self, ports: &PortsInUse) {
+        let most = ports.values().copied().max().unwrap_or(0);
+        self.other_entries = self.entries.saturating_sub(most);
+    }
+
+    /// All entries since the last scan may have taken the ports of one server.
+    fn may_lack_ports(&self) -> bool {
+        (self.entries - self.other_entries) * 100 >= SOURCE_PORTS * WARN_UNTIL
     }
 
     /// Why the kernel may have dropped a flow that began at `begun` or later.

@@ -84,7 +84,10 @@ async fn watch(Inputs { is_director, state, report, figures }: Inputs) {
         let ports = capacity.ports().clone();
         wake::if_changed(&figures, Figures { conntrack: capacity.usage(), ports });
         tokio::select! {
-            Some(Ok(scan)) = scans.next() => capacity.handle_scan(scan, boot_now()),
+            Some(Ok(scan)) = scans.next() => {
+                usage::note_scan(&scan.ports);
+                capacity.handle_scan(scan, boot_now());
+            }
             () = wake::at_next_poll(POLL_INTERVAL) => {}
         }
     }
