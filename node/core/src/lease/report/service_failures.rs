@@ -17,7 +17,12 @@ use crate::placement::timers::HOLDER_RETRY;
 type Configured = Vec<(Key, Service)>;
 
 #[derive(Debug, Default)]
-pub struct ServiceFailures(BTreeMap<GroupId, Failure>);
+pub struct ServiceFailures {
+    failures: BTreeMap<GroupId, Failure>,
+    /// The retries of each failure that a retry has ended, and until when they count. A retry loads
+    /// less than a holder does, so the next lease may fail again.
+    passed: BTreeMap<GroupId, (u32, BootNanos)>,
+}
 
 #[derive(Debug)]
 struct Failure {
@@ -33,14 +38,22 @@ impl ServiceFailures {
     /// The groups that are due for a retry. Groups in `served` are left out, because their services
     /// are programmed anyway.
     pub fn due(&self, served: &BTreeSet<GroupId>, now: BootNanos) -> BTreeSet<GroupId> {
-        let due =
-            self.0.iter().filter(|(group, failure)| failure.due <= now && !served.contains(group));
+        let due = self
+            .failures
+            .iter()
+            .filter(|(group, failure)| failure.due <= now && !served.contains(group));
         due.map(|(group, _)| *group).collect()
     }
 
+    /// The services of `group` have loaded on standby. That ends only a failure that arose there.
+    pub fn handle_standby_load(&mut self, group: GroupId) {
+        if self.failures.get(&group).is_some_and(|failure| failure.is_of_standby) {
+            self.failures.remove(&group);
+        }
+    }
+
     /// Records the result of programming the groups in `served`, whether for clients or as a retry.
-    /// Any other group in `failures` was loaded on standby. That proves less, so a success there ends
-    /// only a failure that arose there.
+    /// Any other group in `failures` was loaded on standby.
     pub fn handle_reconcile(
         &mut self,
         state: &State,
@@ -48,28 +61,34 @@ impl ServiceFailures {
         failures: BTreeMap<GroupId, String>,
         now: BootNanos,
     ) {
-        if self.0.is_empty() && failures.is_empty() {
+        if self.failures.is_empty() && failures.is_empty() {
             return;
         }
         let mut asked = configured(state);
-        self.0.retain(|group, failure| {
-            asked.get(group) == Some(&failure.configured)
-                && (failures.contains_key(group)
-                    || !(served.contains(group) || failure.is_of_standby))
+        self.passed.retain(|_, (_, until)| now < *until);
+        self.failures.retain(|group, failure| {
+            let has_passed = served.contains(group) && !failures.contains_key(group);
+            if has_passed && failure.due <= now {
+                self.passed.insert(*group, (failure.retries + 1, now.after(HOLDER_RETRY.longest)));
+            }
+            asked.get(group) == Some(&failure.configured) && !has_passed
         });
         for (group, why) in failures {
-            let before = self.0.remove(&group);
+            let before = self.failures.remove(&group);
             let is_of_standby =
                 !served.contains(&group) && before.as_ref().is_none_or(|it| it.is_of_standby);
-            let retries = before.map_or(0, |before| before.retries + u32::from(before.due <= now));
+            let retries = match before {
+                Some(before) => before.retries + u32::from(before.due <= now),
+                None => self.passed.get(&group).map_or(0, |(retries, _)| *retries),
+            };
             let configured = asked.remove(&group).unwrap_or_default();
             let due = now.after(HOLDER_RETRY.delay(retries));
-            self.0.insert(group, Failure { configured, why, is_of_standby, retries, due });
+            self.failures.insert(group, Failure { configured, why, is_of_standby, retries, due });
         }
     }
 
     pub fn list(&self) -> impl Iterator<Item = (GroupId, &str)> {
-        self.0.iter().map(|(group, failure)| (*group, failure.why.as_str()))
+        self.failures.iter().map(|(group, failure)| (*group, failure.why.as_str()))
     }
 }
 
@@ -159,9 +178,24 @@ mod tests {
             let mut failures = ServiceFailures::default();
             failures.handle_reconcile(&state(1), &served.into_iter().collect(), refused(), now);
             failures.handle_reconcile(&state(1), &[].into(), refused(), now);
-            assert!(reports_failure(&failures));
             failures.handle_reconcile(&state(1), &[].into(), BTreeMap::new(), now);
+            assert!(reports_failure(&failures), "nothing was loaded");
+            failures.handle_standby_load(WEB);
             assert_eq!(reports_failure(&failures), lasts);
+        }
+    }
+
+    #[test]
+    fn the_wait_grows_if_the_retries_pass_and_the_leases_fail() {
+        let mut now = BootNanos(1);
+        let mut failures = ServiceFailures::default();
+        for wait in [1, 2, 4].map(|times| HOLDER_RETRY.first * times) {
+            failures.handle_reconcile(&state(1), &[WEB].into(), refused(), now);
+            assert!(failures.due(&[].into(), now.after(wait * 3 / 4)).is_empty());
+            now = now.after(wait);
+            assert_eq!(failures.due(&[].into(), now), [WEB].into());
+            failures.handle_reconcile(&state(1), &[WEB].into(), BTreeMap::new(), now);
+            assert!(!reports_failure(&failures));
         }
     }
 

@@ -242,6 +242,9 @@ impl VirtualServers {
             }
             self.program(desired)
         };
+        for group in served.difference(&proven).filter(|group| !failures.contains_key(group)) {
+            self.failures.handle_standby_load(*group);
+        }
         self.failures.handle_reconcile(state, &proven, failures, boot_now());
         self.table.retain(|_, service| !tried.contains(&service.group));
         let loads = self.loads.borrow().clone();
