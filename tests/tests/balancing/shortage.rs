@@ -296,7 +296,7 @@ fn a_holder_with_a_full_table_keeps_its_lease_and_sends_adverts() -> Result<()> 
     wait_for_metric(cluster, other, adverts, received.expect("a counter") + 8.0..)?;
 
     host.run("conntrack", &["-D", "-d", "192.0.2.1"])?;
-    cluster.eventually_prints(other, &["health"], "OK")?;
+    wait_for_problem(cluster, other, "OK: ")?;
     assert!(before.as_ref().is_some_and(serde_json::Value::is_u64) && epoch() == before);
     Ok(())
 }

@@ -74,6 +74,12 @@ impl Usage {
         self.dropped.filter(|(at, _)| at.after(SLACK) >= begun).map(|(_, lack)| lack)
     }
 
+    /// When the kernel last dropped a new flow for lack of an entry or a port.
+    #[must_use]
+    pub fn lacked_at(&self) -> Option<BootNanos> {
+        self.dropped.map(|(at, _)| at)
+    }
+
     /// Whether the entries could be too many for the table, or for one server's source ports.
     #[must_use]
     pub fn is_crowded(&self) -> bool {

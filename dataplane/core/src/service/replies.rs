@@ -19,6 +19,8 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(300);
 #[derive(Debug, Default)]
 pub struct ReplyMonitor {
     services: BTreeMap<Key, Counts>,
+    /// When this host last dropped a new connection because of its own shortage.
+    pub lacked_at: Option<BootNanos>,
 }
 
 #[derive(Debug, Default)]
@@ -37,6 +39,9 @@ impl ReplyMonitor {
     /// Returns the services of `table` that get no replies.
     pub fn handle_loads(&mut self, table: &Table, loads: &Loads, now: BootNanos) -> Vec<Key> {
         self.services.retain(|key, _| table.contains_key(key));
+        // The last search may still show what a shortage has left.
+        let stale_for = loads.search_interval.saturating_add(COUNTER_DELAY);
+        let is_excused = self.lacked_at.is_some_and(|at| now.since(at) <= stale_for);
         let mut silent = Vec::new();
         for (key, service) in table.iter().filter(|(key, service)| expects_replies(key, service)) {
             let all = service.servers.iter().map(|server| (*key, server.address));
@@ -59,7 +64,8 @@ impl ReplyMonitor {
             (counts.connections, counts.out_packets) = (traffic.connections, traffic.out_packets);
             // The checks have found the cause then.
             let are_all_down = service.servers.iter().all(|server| server.weight == 0);
-            if has_replied || are_all_down || now.since(counts.last_connection) >= FORGOTTEN_AFTER {
+            let is_forgotten = now.since(counts.last_connection) >= FORGOTTEN_AFTER;
+            if has_replied || are_all_down || is_excused || is_forgotten {
                 (counts.unanswered, counts.since) = (0, None);
             } else if counts.unanswered >= MIN_CONNECTIONS
                 && now.since(*counts.since.get_or_insert(now)) >= REPLY_WITHIN
@@ -87,12 +93,13 @@ mod tests {
 
     /// Each step has the time, the connections and the reply packets so far.
     fn silences(lb_kind: Forward, steps: &[(u64, u64, u64)]) -> Vec<u64> {
-        silences_with(lb_kind, steps, |_, _, _| ())
+        silences_with(lb_kind, None, steps, |_, _, _| ())
     }
 
     /// `search` adds what conntrack shows at a time.
     fn silences_with(
         lb_kind: Forward,
+        lacked_at: Option<BootNanos>,
         steps: &[(u64, u64, u64)],
         search: impl Fn(u64, Key, &mut Loads),
     ) -> Vec<u64> {
@@ -100,7 +107,7 @@ mod tests {
         let (config, health) = (config(vec![server]), Health::default());
         let table = desired(&config, &groups(), &open(&[1]), &health, &Default::default());
         let real = (*table.keys().next().unwrap(), at("10.0.1.1:80"));
-        let mut monitor = ReplyMonitor::default();
+        let mut monitor = ReplyMonitor { lacked_at, ..ReplyMonitor::default() };
         let silent = steps.iter().filter(|&&(time, connections, out_packets)| {
             let traffic = Traffic { connections, out_packets, ..Traffic::default() };
             let by_server = [(real, Load { traffic, ..Load::default() })].into();
@@ -121,7 +128,7 @@ mod tests {
     #[test]
     fn answered_connections_that_are_counted_late_are_no_silence() {
         let steps = [(0, 0, 0), (15, 2, 0), (20, 2, 0), (30, 4, 0), (35, 4, 0)];
-        let found = silences_with(Forward::Nat, &steps, |time, key, loads| {
+        let found = silences_with(Forward::Nat, None, &steps, |time, key, loads| {
             loads.replied.extend((time == 0).then_some(key));
         });
         assert_eq!(found, [35]);
@@ -130,13 +137,23 @@ mod tests {
     #[test]
     fn rare_searches_must_find_unanswered_connections() {
         let steps = [(0, 2, 0), (5, 2, 0), (30, 4, 0), (35, 4, 0)];
-        let found = silences_with(Forward::Nat, &steps, |time, _, loads| {
+        let found = silences_with(Forward::Nat, None, &steps, |time, _, loads| {
             loads.search_interval = Duration::from_secs(30);
             if time >= 30 {
                 loads.by_server.values_mut().for_each(|load| load.inactive = 2);
             }
         });
         assert_eq!(found, [35]);
+    }
+
+    #[test]
+    fn a_shortage_excuses_the_silence_until_a_later_search() {
+        let steps = [(0, 2, 0), (5, 4, 0), (45, 6, 0), (50, 8, 0), (55, 8, 0)];
+        let found = silences_with(Forward::Nat, Some(seconds(0)), &steps, |_, _, loads| {
+            loads.search_interval = Duration::from_secs(30);
+            loads.by_server.values_mut().for_each(|load| load.inactive = 2);
+        });
+        assert_eq!(found, [55]);
     }
 
     #[test]

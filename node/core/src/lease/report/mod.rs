@@ -167,7 +167,6 @@ pub struct ReportWriter {
     reported_late: BTreeMap<String, BootNanos>,
     service_failures: Reasons,
     barred: BarredInstances,
-    unanswered: BTreeMap<String, Problem>,
     arbiter_calls: Option<Condition>,
     arbiter_test: Option<Condition>,
 }
@@ -204,7 +203,7 @@ impl ReportWriter {
             }
             Fact::BarredFallback(barred) => self.handle_barred_fallback(barred),
             Fact::RefusedRoutes(reasons) => self.replace_each(Code::RouteRefused, &reasons),
-            Fact::UnansweredServices(all) => self.handle_unanswered(all),
+            Fact::UnansweredServices(all) => self.replace_each(Code::NatUnanswered, &all),
             Fact::ServersWithoutVip(all) => self.replace_each(Code::RealServerLacksVip, &all),
             Fact::UnreachableFromVip(all) => self.replace_each(Code::VipCannotReachServer, &all),
             Fact::Hooks(failures) => self.replace_each(Code::HookFailed, &failures),
@@ -224,7 +223,9 @@ impl ReportWriter {
             Fact::ClientView(view) => set(&mut report.client_view, view),
             Fact::Attachments(all) => self.handle_attachments(&all),
             Fact::HolderProbeDown(why) => self.replace_of_member(Code::HolderProbeDown, why),
-            Fact::Shortages(all) => self.handle_shortages(all),
+            Fact::Shortages(all) => {
+                self.replace(&Code::SHORTAGES, all.into_iter().map(|found| (None, found)))
+            }
             Fact::OtherClusters(others) => self.handle_other_clusters(others),
             Fact::ForeignRouters(routers) => set(&mut report.foreigners, routers),
             Fact::AddressConflicts(reasons) => self.replace_each(Code::AddressConflict, &reasons),
@@ -304,21 +305,6 @@ impl ReportWriter {
             &[Code::CloudFailed, Code::CloudRecovered, Code::CloudAttachFailed],
             conditions,
         ))
-    }
-
-    fn handle_shortages(&mut self, all: Vec<Condition>) -> Update {
-        self.replace(&Code::SHORTAGES, all.into_iter().map(|found| (None, found)))
-            .max(self.handle_unanswered(self.unanswered.clone()))
-    }
-
-    /// A holder that drops new connections explains their silence itself, so the real servers' gateway
-    /// is not blamed.
-    fn handle_unanswered(&mut self, mut all: BTreeMap<String, Problem>) -> Update {
-        self.unanswered.clone_from(&all);
-        if self.report.conditions.exhaustion().is_some() {
-            all.clear();
-        }
-        self.replace_each(Code::NatUnanswered, &all)
     }
 
     fn handle_late(&mut self, mut instances: BTreeSet<String>, now: BootNanos) -> Update {

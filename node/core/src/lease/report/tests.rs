@@ -96,19 +96,3 @@ fn a_remedy_and_a_cause_pass_between_versions() {
     let sent = serde_json::to_value(&report).unwrap();
     assert_eq!(serde_json::from_value::<MemberReport>(sent).unwrap(), report);
 }
-
-#[test]
-fn a_holder_that_drops_connections_does_not_blame_the_way_back() {
-    let mut writer = ReportWriter::default();
-    let full = Condition::new(Code::ConntrackFull, "it is full");
-    let silent = Fact::UnansweredServices([("web".to_owned(), "no replies".into())].into());
-    let mut send = |fact| {
-        writer.handle(fact, BootNanos::default(), 0);
-        codes(&writer)
-    };
-    assert_eq!(send(silent.clone()), [Code::NatUnanswered]);
-    assert_eq!(send(Fact::Shortages(vec![full.clone()])), [Code::ConntrackFull]);
-    assert_eq!(send(silent), [Code::ConntrackFull]);
-    let both = [Code::ConntrackFull, Code::NatUnanswered];
-    assert_eq!(send(Fact::Shortages(vec![full.as_forewarning()])), both);
-}

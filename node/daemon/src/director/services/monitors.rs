@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use leasehold_dataplane::connections::tables::stuck_handshakes;
+use leasehold_dataplane::connections::usage;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::handshakes::HandshakeMonitor;
 use leasehold_dataplane::service::{Key, Loads, ReplyMonitor, Service, Table};
@@ -18,6 +19,7 @@ pub(super) struct Monitors {
 
 impl Monitors {
     pub(super) fn handle_loads(&mut self, table: &Table, loads: &Loads) {
+        self.replies.lacked_at = usage::conntrack().lacked_at();
         self.unanswered = self.replies.handle_loads(table, loads, boot_now());
         self.handshakes.handle_loads(table, loads, stuck_handshakes, boot_now());
     }
