@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
 use leasehold_lab::{Host, Program, Result, find_binary};
-use leasehold_tests::Folder;
-use leasehold_tests::nftables::wrap_nft;
+use leasehold_tests::{Folder, wrap_nft};
 
 const INSTANCE: &str = "VI_1";
 const HANGS: &str = "exec sleep 20";

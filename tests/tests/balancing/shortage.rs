@@ -9,11 +9,10 @@ use std::time::Duration;
 use leasehold_lab::cluster::{Cluster, Plan};
 use leasehold_lab::peers::nginx::Nginx;
 use leasehold_lab::site::{LATER, NatSite, plan, table};
-use leasehold_lab::vm::{Job, Kernel, inside};
+use leasehold_lab::vm::{Job, inside};
 use leasehold_lab::{Host, Result, Scratch, find_binary, until};
 use leasehold_tests::http::wait_for_metric;
-use leasehold_tests::nftables::with_ipvs_and_nftables;
-use leasehold_tests::root;
+use leasehold_tests::{root, with_ipvs_and_nftables};
 
 const PORTS: u32 = 64_512;
 
