@@ -138,8 +138,10 @@ fn write_entries(host: &Host, entries: &str) -> Result<()> {
         chain in { type filter hook prerouting priority raw; notrack; }\n\
         chain out { type filter hook output priority raw; notrack; }\n}\n";
     host.feed("nft", &["-f", "-"], pause)?;
-    // These fail if nothing matches.
-    for protocol in ["icmp", "icmpv6", "112", "udp --dport 80", "tcp --dport 80"] {
+    // These fail if nothing matches. A check that was under way when conntrack started is tracked
+    // from the server's side.
+    let protocols = ["icmp", "icmpv6", "112", "udp --dport 80", "tcp --dport 80", "tcp --sport 80"];
+    for protocol in protocols {
         let words = Vec::from_iter(["-D", "-p"].into_iter().chain(protocol.split(' ')));
         drop(host.run("conntrack", &words));
     }

@@ -6,7 +6,7 @@ use leasehold_model::{Alerts, Notify};
 use leasehold_node_core::host::notify::{Kind, State};
 use tokio::sync::Semaphore;
 
-use super::bench::{LONG, Sink, change, notification, shell};
+use super::bench::{Sink, change, notification, shell};
 use crate::director::notify::scripts::{MAX_QUEUED, MAX_QUEUED_PER_KEY, Scripts};
 use crate::support::script::fixtures::{open_folder, script_user};
 
@@ -218,7 +218,7 @@ async fn hung_starts_delay_only_scripts_of_the_same_category() {
 #[tokio::test]
 async fn the_total_number_of_queued_scripts_is_bounded() {
     // The first script waits for a permit for ever, and the others stay queued behind it.
-    let mut scripts = Scripts::new(LONG, starts(0));
+    let mut scripts = Scripts::new(Duration::from_secs(3600), starts(0));
     for number in 0..=MAX_QUEUED + 5 {
         let notification = notification(&number.to_string(), State::Master, 7, &every("true"));
         scripts.handle_notification(&notification, &Alerts::default());
