@@ -79,6 +79,16 @@ fn a_busy_hosts_races_excuse_no_probe_until_a_servers_ports_may_have_run_out() {
 }
 
 #[test]
+fn a_table_that_shrinks_hides_no_lack_of_ports() {
+    let mut host = Host::default();
+    host.read(120_000, 0);
+    host.usage.handle_scan(&[(at("10.9.0.1:80"), SOURCE_PORTS)].into());
+    host.read(90_000, 0);
+    host.read(90_000, 1);
+    assert_eq!(host.usage.lack_since(host.now), Some(Lack::Ports));
+}
+
+#[test]
 fn a_sample_can_end_a_warning_of_ports_but_only_a_whole_scan_begins_it() {
     let mut host = Host::default();
     host.read(40_000, 0);

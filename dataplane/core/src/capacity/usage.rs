@@ -43,7 +43,10 @@ impl Usage {
     ) {
         let before = *self;
         (self.entries, self.limit) = (entries, limit);
-        self.other_entries = if self.is_crowded() { self.other_entries.min(entries) } else { 0 };
+        // An entry that has gone need not have freed a port.
+        let gone = before.entries.saturating_sub(entries);
+        self.other_entries =
+            if self.is_crowded() { self.other_entries.saturating_sub(gone) } else { 0 };
         if !(self.is_crowded() || before.is_crowded()) {
             return;
         }

@@ -84,10 +84,7 @@ async fn watch(Inputs { is_director, state, report, figures }: Inputs) {
         let ports = capacity.ports().clone();
         wake::if_changed(&figures, Figures { conntrack: capacity.usage(), ports });
         tokio::select! {
-            Some(Ok(scan)) = scans.next() => {
-                usage::note_scan(&scan.ports);
-                capacity.handle_scan(scan, boot_now());
-            }
+            Some(Ok(scan)) = scans.next() => capacity.handle_scan(scan, boot_now()),
             () = wake::at_next_poll(POLL_INTERVAL) => {}
         }
     }
@@ -113,12 +110,14 @@ fn scan(config: &Config, most: u64) -> Scan {
         real.chain(server.sorry_server.as_ref().map(|sorry| sorry.address.ip()))
     });
     let servers: BTreeSet<IpAddr> = servers.collect();
-    let nothing = Scan { is_whole: true, ..Scan::default() };
-    if servers.is_empty() {
-        return nothing;
+    let nothing = || Scan { is_whole: true, ..Scan::default() };
+    let scanned =
+        if servers.is_empty() { Ok(nothing()) } else { usage::scan_ports(&servers, most) };
+    match &scanned {
+        Ok(scan) => usage::note_scan(&scan.ports),
+        Err(error) => tracing::debug!(%error, "can't count ports"),
     }
-    let scanned = usage::scan_ports(&servers, most);
-    scanned.inspect_err(|error| tracing::debug!(%error, "can't count ports")).unwrap_or(nothing)
+    scanned.unwrap_or_else(|_| nothing())
 }
 
 /// The limits are raised once, so an operator's later change stays.
