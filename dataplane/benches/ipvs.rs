@@ -96,8 +96,7 @@ fn put(balancer: &mut Balancer, table: &Table, what: &str) {
     let services = DesiredServices {
         table,
         owned: &owned,
-        sync: None,
-        end_sync: false,
+        flows: None,
         timeouts: None,
         drain_for: Duration::ZERO,
     };

@@ -23,7 +23,7 @@ pub mod sockets;
 mod error;
 
 pub use balancer::{
-    Balancer, BalancerError, DesiredServices, Failures, IpvsSysctl, Owned, PassResult,
+    Balancer, BalancerError, DesiredServices, Failures, FlowSource, IpvsSysctl, Owned, PassResult,
     ServiceRecord, clear, probe_services,
 };
 pub use connections::swallowed_syns::SwallowedSyns;
@@ -31,7 +31,7 @@ pub use error::DataplaneError;
 pub use host::watch::{Event, Watch};
 pub use kernel::{Kernel, Report, strip};
 pub use leasehold_dataplane_core::{
-    capacity, frame, handshakes, health as checker, plan, realserver as real, service,
+    capacity, connection, frame, handshakes, health as checker, plan, realserver as real, service,
 };
 pub use leasehold_fence::{Capability, MissingCapabilities};
 pub use netlink::Handle;

@@ -374,6 +374,48 @@ pub struct ConnectionList {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StoreResponse {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CopyRequest {
+    #[prost(message, repeated, tag = "1")]
+    pub parts: ::prost::alloc::vec::Vec<CopyPart>,
+}
+/// A piece of one group's stream. A stream begins with a snapshot, between whose records the changes go.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyPart {
+    #[prost(uint32, tag = "1")]
+    pub group: u32,
+    /// The caller's lease.
+    #[prost(uint64, tag = "2")]
+    pub epoch: u64,
+    /// Grows with each stream that the caller begins.
+    #[prost(uint64, tag = "3")]
+    pub snapshot: u64,
+    /// Counts the stream's parts, from 0.
+    #[prost(uint64, tag = "4")]
+    pub sequence: u64,
+    /// Each record begins with a byte that has, from its highest bit down: whether it is IPv6, whether
+    /// another director can carry it on, three bits for its kind (TCP, UDP, and the templates of TCP, of
+    /// UDP and of a firewall mark), and three for its state (opening, established, half-closed, maybe
+    /// closed, lost, closed). Four addresses follow, each with its port, in network byte order: the
+    /// client, the VIP, the real server, and the source that the real server sees.
+    #[prost(bytes = "vec", tag = "5")]
+    pub records: ::prost::alloc::vec::Vec<u8>,
+    /// The callee now removes the records that this stream has not had.
+    #[prost(bool, tag = "6")]
+    pub ends_snapshot: bool,
+    /// The caller took over without a copy, and wants those records.
+    #[prost(bool, tag = "7")]
+    pub asks_for_rest: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CopyResponse {
+    /// The groups whose streams must begin anew.
+    #[prost(uint32, repeated, tag = "1")]
+    pub refused: ::prost::alloc::vec::Vec<u32>,
+    /// By group: the records that the caller has asked for.
+    #[prost(map = "uint32, bytes", tag = "2")]
+    pub rest: ::std::collections::HashMap<u32, ::prost::alloc::vec::Vec<u8>>,
+}
 /// Generated client implementations.
 pub mod raft_client {
     #![allow(
@@ -2385,28 +2427,6 @@ pub mod tickles_client {
                 .insert(GrpcMethod::new("leasehold.peer.v1.Tickles", "Store"));
             self.inner.unary(req, path, codec).await
         }
-        /// The same for the connections that the caller balances. Members from format 12 on have this call.
-        pub async fn store_balanced(
-            &mut self,
-            request: impl tonic::IntoRequest<super::ConnectionLists>,
-        ) -> std::result::Result<tonic::Response<super::StoreResponse>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/leasehold.peer.v1.Tickles/StoreBalanced",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("leasehold.peer.v1.Tickles", "StoreBalanced"));
-            self.inner.unary(req, path, codec).await
-        }
     }
 }
 /// Generated server implementations.
@@ -2425,11 +2445,6 @@ pub mod tickles_server {
     pub trait Tickles: std::marker::Send + std::marker::Sync + 'static {
         /// Each list replaces the caller's earlier list for its VIP.
         async fn store(
-            &self,
-            request: tonic::Request<super::ConnectionLists>,
-        ) -> std::result::Result<tonic::Response<super::StoreResponse>, tonic::Status>;
-        /// The same for the connections that the caller balances. Members from format 12 on have this call.
-        async fn store_balanced(
             &self,
             request: tonic::Request<super::ConnectionLists>,
         ) -> std::result::Result<tonic::Response<super::StoreResponse>, tonic::Status>;
@@ -2554,49 +2569,6 @@ pub mod tickles_server {
                     };
                     Box::pin(fut)
                 }
-                "/leasehold.peer.v1.Tickles/StoreBalanced" => {
-                    #[allow(non_camel_case_types)]
-                    struct StoreBalancedSvc<T: Tickles>(pub Arc<T>);
-                    impl<T: Tickles> tonic::server::UnaryService<super::ConnectionLists>
-                    for StoreBalancedSvc<T> {
-                        type Response = super::StoreResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::ConnectionLists>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Tickles>::store_balanced(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = StoreBalancedSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -2634,6 +2606,303 @@ pub mod tickles_server {
     /// Generated gRPC service name
     pub const SERVICE_NAME: &str = "leasehold.peer.v1.Tickles";
     impl<T> tonic::server::NamedService for TicklesServer<T> {
+        const NAME: &'static str = SERVICE_NAME;
+    }
+}
+/// Generated client implementations.
+pub mod copies_client {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
+    /// From a holder to the other directors, on a connection of its own. Members from format 13 on have it.
+    #[derive(Debug, Clone)]
+    pub struct CopiesClient<T> {
+        inner: tonic::client::Grpc<T>,
+    }
+    impl CopiesClient<tonic::transport::Channel> {
+        /// Attempt to create a new client by connecting to a given endpoint.
+        pub async fn connect<D>(dst: D) -> Result<Self, tonic::transport::Error>
+        where
+            D: TryInto<tonic::transport::Endpoint>,
+            D::Error: Into<StdError>,
+        {
+            let conn = tonic::transport::Endpoint::new(dst)?.connect().await?;
+            Ok(Self::new(conn))
+        }
+    }
+    impl<T> CopiesClient<T>
+    where
+        T: tonic::client::GrpcService<tonic::body::Body>,
+        T::Error: Into<StdError>,
+        T::ResponseBody: Body<Data = Bytes> + std::marker::Send + 'static,
+        <T::ResponseBody as Body>::Error: Into<StdError> + std::marker::Send,
+    {
+        pub fn new(inner: T) -> Self {
+            let inner = tonic::client::Grpc::new(inner);
+            Self { inner }
+        }
+        pub fn with_origin(inner: T, origin: Uri) -> Self {
+            let inner = tonic::client::Grpc::with_origin(inner, origin);
+            Self { inner }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> CopiesClient<InterceptedService<T, F>>
+        where
+            F: tonic::service::Interceptor,
+            T::ResponseBody: Default,
+            T: tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
+                >,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
+        {
+            CopiesClient::new(InterceptedService::new(inner, interceptor))
+        }
+        /// Compress requests with the given encoding.
+        ///
+        /// This requires the server to support it otherwise it might respond with an
+        /// error.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.send_compressed(encoding);
+            self
+        }
+        /// Enable decompressing responses.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.inner = self.inner.accept_compressed(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_decoding_message_size(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.inner = self.inner.max_encoding_message_size(limit);
+            self
+        }
+        /// Changes the callee's copies of the caller's balanced connections.
+        pub async fn store(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CopyRequest>,
+        ) -> std::result::Result<tonic::Response<super::CopyResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/leasehold.peer.v1.Copies/Store",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("leasehold.peer.v1.Copies", "Store"));
+            self.inner.unary(req, path, codec).await
+        }
+    }
+}
+/// Generated server implementations.
+pub mod copies_server {
+    #![allow(
+        unused_variables,
+        dead_code,
+        missing_docs,
+        clippy::wildcard_imports,
+        clippy::let_unit_value,
+        clippy::double_must_use,
+    )]
+    use tonic::codegen::*;
+    /// Generated trait containing gRPC methods that should be implemented for use with CopiesServer.
+    #[async_trait]
+    pub trait Copies: std::marker::Send + std::marker::Sync + 'static {
+        /// Changes the callee's copies of the caller's balanced connections.
+        async fn store(
+            &self,
+            request: tonic::Request<super::CopyRequest>,
+        ) -> std::result::Result<tonic::Response<super::CopyResponse>, tonic::Status>;
+    }
+    /// From a holder to the other directors, on a connection of its own. Members from format 13 on have it.
+    #[derive(Debug)]
+    pub struct CopiesServer<T> {
+        inner: Arc<T>,
+        accept_compression_encodings: EnabledCompressionEncodings,
+        send_compression_encodings: EnabledCompressionEncodings,
+        max_decoding_message_size: Option<usize>,
+        max_encoding_message_size: Option<usize>,
+    }
+    impl<T> CopiesServer<T> {
+        pub fn new(inner: T) -> Self {
+            Self::from_arc(Arc::new(inner))
+        }
+        pub fn from_arc(inner: Arc<T>) -> Self {
+            Self {
+                inner,
+                accept_compression_encodings: Default::default(),
+                send_compression_encodings: Default::default(),
+                max_decoding_message_size: None,
+                max_encoding_message_size: None,
+            }
+        }
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
+        where
+            F: tonic::service::Interceptor,
+        {
+            InterceptedService::new(Self::new(inner), interceptor)
+        }
+        /// Enable decompressing requests with the given encoding.
+        #[must_use]
+        pub fn accept_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.accept_compression_encodings.enable(encoding);
+            self
+        }
+        /// Compress responses with the given encoding, if the client supports it.
+        #[must_use]
+        pub fn send_compressed(mut self, encoding: CompressionEncoding) -> Self {
+            self.send_compression_encodings.enable(encoding);
+            self
+        }
+        /// Limits the maximum size of a decoded message.
+        ///
+        /// Default: `4MB`
+        #[must_use]
+        pub fn max_decoding_message_size(mut self, limit: usize) -> Self {
+            self.max_decoding_message_size = Some(limit);
+            self
+        }
+        /// Limits the maximum size of an encoded message.
+        ///
+        /// Default: `usize::MAX`
+        #[must_use]
+        pub fn max_encoding_message_size(mut self, limit: usize) -> Self {
+            self.max_encoding_message_size = Some(limit);
+            self
+        }
+    }
+    impl<T, B> tonic::codegen::Service<http::Request<B>> for CopiesServer<T>
+    where
+        T: Copies,
+        B: Body + std::marker::Send + 'static,
+        B::Error: Into<StdError> + std::marker::Send + 'static,
+    {
+        type Response = http::Response<tonic::body::Body>;
+        type Error = std::convert::Infallible;
+        type Future = BoxFuture<Self::Response, Self::Error>;
+        fn poll_ready(
+            &mut self,
+            _cx: &mut Context<'_>,
+        ) -> Poll<std::result::Result<(), Self::Error>> {
+            Poll::Ready(Ok(()))
+        }
+        fn call(&mut self, req: http::Request<B>) -> Self::Future {
+            match req.uri().path() {
+                "/leasehold.peer.v1.Copies/Store" => {
+                    #[allow(non_camel_case_types)]
+                    struct StoreSvc<T: Copies>(pub Arc<T>);
+                    impl<T: Copies> tonic::server::UnaryService<super::CopyRequest>
+                    for StoreSvc<T> {
+                        type Response = super::CopyResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CopyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Copies>::store(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = StoreSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
+            }
+        }
+    }
+    impl<T> Clone for CopiesServer<T> {
+        fn clone(&self) -> Self {
+            let inner = self.inner.clone();
+            Self {
+                inner,
+                accept_compression_encodings: self.accept_compression_encodings,
+                send_compression_encodings: self.send_compression_encodings,
+                max_decoding_message_size: self.max_decoding_message_size,
+                max_encoding_message_size: self.max_encoding_message_size,
+            }
+        }
+    }
+    /// Generated gRPC service name
+    pub const SERVICE_NAME: &str = "leasehold.peer.v1.Copies";
+    impl<T> tonic::server::NamedService for CopiesServer<T> {
         const NAME: &'static str = SERVICE_NAME;
     }
 }

@@ -3,6 +3,7 @@
 //! This crate opens no sockets, reads no clock, and does not implement leases.
 
 pub mod capacity;
+pub mod connection;
 pub mod firewall;
 #[cfg(test)]
 mod fixture;

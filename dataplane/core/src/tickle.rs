@@ -78,7 +78,7 @@ pub fn decode(vip: IpAddr, mut bytes: &[u8]) -> impl Iterator<Item = ClientConne
     })
 }
 
-fn take<const LENGTH: usize>(bytes: &mut &[u8]) -> Option<[u8; LENGTH]> {
+pub(crate) fn take<const LENGTH: usize>(bytes: &mut &[u8]) -> Option<[u8; LENGTH]> {
     bytes.split_off(..LENGTH)?.try_into().ok()
 }
 

@@ -95,6 +95,24 @@ impl TcpState {
         })
     }
 
+    pub(crate) fn from_number(number: u16) -> Option<Self> {
+        use TcpState::{
+            Close, CloseWait, Established, FinWait, LastAck, SynAck, SynReceived, SynSent, TimeWait,
+        };
+        let all = [
+            Established,
+            SynSent,
+            SynReceived,
+            FinWait,
+            TimeWait,
+            Close,
+            CloseWait,
+            LastAck,
+            SynAck,
+        ];
+        all.into_iter().find(|state| *state as u16 == number)
+    }
+
     /// Whether the kernel counts a connection in this state as active.
     pub(crate) fn is_active(self) -> bool {
         matches!(self, Self::Established | Self::SynSent | Self::SynReceived | Self::SynAck)

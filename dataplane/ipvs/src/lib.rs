@@ -25,4 +25,4 @@ pub use error::{Error, Refusal};
 pub use request::Request;
 pub use service::{Family, Flags, Persistence, Protocol, Service, ServiceId, ServiceStatus};
 pub use stats::Stats;
-pub use sync::{DEFAULT_SYNC_PORT, SyncSender, Synced};
+pub use sync::{SyncSender, Synced, synced};

@@ -1,4 +1,4 @@
-//! Sends connections to the backup sync daemons of other directors, as a master daemon does.
+//! Reads the messages of a master sync daemon, and sends connections to a backup daemon.
 //!
 //! The format is version 1 of the kernel's sync protocol, which Linux reads since 2.6.39.
 
@@ -8,20 +8,16 @@ use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
 
-use crate::connection::{Connection, Kind};
-use crate::{Forward, SyncDaemon};
+use crate::connection::{Connection, Kind, TcpState};
+use crate::{Forward, Protocol, SyncDaemon};
 
 const DEFAULT_GROUP: IpAddr = IpAddr::V4(Ipv4Addr::new(224, 0, 0, 81));
 /// The first UDP port of a sync daemon that names none.
-pub const DEFAULT_SYNC_PORT: u16 = 8848;
+const DEFAULT_SYNC_PORT: u16 = 8848;
 
 /// The message size in bytes. Every backup daemon accepts this size, whatever its `max_length`.
 const LENGTH: usize = 1024;
 const HEADER: usize = 8;
-
-/// By default a receiver's socket holds about 90 messages, so the sender pauses after this many.
-const BURST: usize = 32;
-const PAUSE: Duration = Duration::from_millis(1);
 
 /// How long to wait for space in the socket's send buffer.
 const SEND_WITHIN: Duration = Duration::from_millis(20);
@@ -44,7 +40,7 @@ pub struct Synced {
 }
 
 /// Packs connections into messages, and sends each message when it is full. Nothing is
-/// acknowledged.
+/// acknowledged, and by default a receiver's socket holds about 90 messages.
 #[derive(Debug)]
 pub struct SyncSender {
     socket: Socket,
@@ -52,7 +48,6 @@ pub struct SyncSender {
     id: u8,
     entries: Vec<u8>,
     count: u8,
-    messages: usize,
 }
 
 impl SyncSender {
@@ -75,7 +70,7 @@ impl SyncSender {
             socket.set_multicast_loop_v6(false)?;
         }
         let id = daemon.sync_id.to_le_bytes()[0];
-        Ok(Self { socket, to, id, entries: Vec::new(), count: 0, messages: 0 })
+        Ok(Self { socket, to, id, entries: Vec::new(), count: 0 })
     }
 
     /// # Errors
@@ -103,10 +98,6 @@ impl SyncSender {
             let header = [0, self.id, high, low, std::mem::take(&mut self.count), 1, 0, 0];
             let message = [&header[..], &std::mem::take(&mut self.entries)].concat();
             self.socket.send_to(&message, &self.to.into())?;
-            self.messages += 1;
-            if self.messages.is_multiple_of(BURST) {
-                std::thread::sleep(PAUSE);
-            }
         }
         Ok(())
     }
@@ -125,9 +116,9 @@ impl SyncSender {
 fn entry(Synced { connection, forward, mark }: &Synced, flags: u32) -> Vec<u8> {
     let Connection { kind, client, service, real, expires } = *connection;
     let (protocol, state, flags) = match kind {
-        Kind::Tcp(state) => (crate::Protocol::Tcp.number(), state as u16, flags),
-        Kind::Udp => (crate::Protocol::Udp.number(), 0, flags),
-        Kind::Template(of) => (of.map_or(0, crate::Protocol::number), ASSURED, TEMPLATE),
+        Kind::Tcp(state) => (Protocol::Tcp.number(), state as u16, flags),
+        Kind::Udp => (Protocol::Udp.number(), 0, flags),
+        Kind::Template(of) => (of.map_or(0, Protocol::number), ASSURED, TEMPLATE),
     };
     let one_way = if *forward == Forward::Masquerade { 0 } else { NO_OUTPUT };
     let mut bytes = vec![u8::from(service.is_ipv6()), protocol.to_le_bytes()[0], 0, 0];
@@ -136,8 +127,8 @@ fn entry(Synced { connection, forward, mark }: &Synced, flags: u32) -> Vec<u8> {
         bytes.extend(number.to_be_bytes());
     }
     bytes.extend(mark.to_be_bytes());
-    // Add a second: the table rounds down, and 0 would mean the state's default timeout.
-    bytes.extend(expires.saturating_add(1).to_be_bytes());
+    // With 0, the kernel takes the state's usual timeout.
+    bytes.extend(expires.to_be_bytes());
     for endpoint in [client, service, real] {
         match endpoint.ip() {
             IpAddr::V4(address) => bytes.extend(address.octets()),
@@ -149,6 +140,70 @@ fn entry(Synced { connection, forward, mark }: &Synced, flags: u32) -> Vec<u8> {
     bytes
 }
 
+/// The connections and templates in a master daemon's `message`, each with its whole timeout. It leaves
+/// out SCTP, and entries with options, such as the data of a persistence engine.
+pub fn synced(message: &[u8]) -> impl Iterator<Item = Connection> {
+    let mut rest = match message {
+        [0, _, _, _, _, 1, _, _, entries @ ..] => entries,
+        _ => &[],
+    };
+    let entries = std::iter::from_fn(move || {
+        let size = usize::from(u16::from_be_bytes(*rest.get(2..)?.first_chunk()?));
+        let entry = rest.get(..size).filter(|entry| !entry.is_empty())?;
+        rest = rest.get(size.next_multiple_of(4)..).unwrap_or_default();
+        Some(entry)
+    });
+    entries.filter_map(parse)
+}
+
+/// The reverse of [`entry`].
+fn parse(entry: &[u8]) -> Option<Connection> {
+    let (head, addresses) = entry.split_first_chunk::<24>()?;
+    let short = |at: usize| u16::from_be_bytes([head[at], head[at + 1]]);
+    let long = |at| u32::from(short(at)) << 16 | u32::from(short(at + 2));
+    let addresses: [IpAddr; 3] = match (head[0], addresses.as_chunks(), addresses.as_chunks()) {
+        (0, (&[a, b, c], []), _) => [a, b, c].map(|it: [u8; 4]| it.into()),
+        (1, _, (&[a, b, c], [])) => [a, b, c].map(|it: [u8; 16]| it.into()),
+        _ => return None,
+    };
+    let protocol =
+        [Protocol::Tcp, Protocol::Udp].into_iter().find(|it| it.number() == head[1].into());
+    let kind = match (long(4) & TEMPLATE != 0, protocol) {
+        (true, _) if protocol.is_some() || head[1] == 0 => Kind::Template(protocol),
+        (false, Some(Protocol::Tcp)) => Kind::Tcp(TcpState::from_number(short(8))?),
+        (false, Some(Protocol::Udp)) => Kind::Udp,
+        (_, _) => return None,
+    };
+    let [client, service, real] = [0, 1, 2].map(|nth| (addresses[nth], short(10 + 2 * nth)).into());
+    Some(Connection { kind, client, service, real, expires: long(20) })
+}
+
 fn length(bytes: usize) -> [u8; 2] {
     u16::try_from(bytes).expect("a message is short").to_be_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn message(line: &str) -> (Connection, Vec<u8>) {
+        let connection = Connection::parse(line).unwrap();
+        let entry = entry(&Synced { connection, forward: Forward::Direct, mark: 7 }, 0);
+        (connection, [&[0, 0, 0, 0, 2, 1, 0, 0], &entry[..], &entry[..]].concat())
+    }
+
+    #[test]
+    fn entries_are_read_as_they_are_written_and_a_cut_one_is_left_out() {
+        for line in [
+            "TCP C0A801C8 A1B2 C0A80164 0050 0A090001 1F90 FIN_WAIT 120",
+            "UDP fd00::1 A1B2 fd00::100 0035 fd00::11 0035 UDP 300",
+            "IP C0A801C8 0000 00000007 0000 0A090001 0000 ASSURED 9",
+        ] {
+            let (connection, message) = message(line);
+            assert_eq!(Vec::from_iter(synced(&message)), [connection; 2]);
+            for length in 0..message.len() {
+                assert!(synced(&message[..length]).count() < 2);
+            }
+        }
+    }
 }

@@ -33,7 +33,7 @@ pub enum BalancerError {
 /// The balancer of this network namespace.
 #[derive(Debug)]
 pub enum Balancer {
-    Ipvs(Ipvs),
+    Ipvs(Box<Ipvs>),
     Nftables(Box<Nftables>),
 }
 
@@ -47,26 +47,20 @@ pub fn clear(record: &Path) -> Result<(), BalancerError> {
         return Ok(());
     }
     expiry::restore(&mut record);
-    let (left, unstopped) = match Ipvs::open() {
+    let left = match Ipvs::open() {
         Ok(mut ipvs) => {
-            let stopped = if record.has(Owned::SyncDaemon) { ipvs.stop_sync() } else { Ok(()) };
-            (ipvs.remove_stale(&Table::new(), record.keys())?, stopped.err())
+            ipvs.restore_settings(&mut record);
+            ipvs.remove_stale(&Table::new(), record.keys())?
         }
-        Err(kernel::Error::NoIpvs) => (Failures::new(), None),
+        Err(kernel::Error::NoIpvs) => Failures::new(),
         Err(error) => return Err(error.into()),
     };
     for (key, why) in &left {
         tracing::warn!("cannot remove service {key}: {why}");
     }
-    if let Some(error) = &unstopped {
-        tracing::warn!(%error, "cannot stop the IPVS sync daemon");
-    }
     IpvsSysctl::restore(&[], &mut record);
-    crate::balancer::sync_pace::reconcile(false, &mut record);
     clear_tables(&mut record);
-    let noted = record.write(left.into_keys().collect());
-    let noted = noted.and_then(|()| record.note(Owned::SyncDaemon, unstopped.is_some()));
-    if let Err(error) = noted {
+    if let Err(error) = record.write(left.into_keys().collect()) {
         tracing::warn!(%error, "cannot update the record of programmed services");
     }
     Ok(())
@@ -91,14 +85,13 @@ fn clear_balancer_table() {
 
 impl Balancer {
     /// Opens the configured balancer (IPVS or nftables), and removes our services from the other
-    /// balancer. With `end_sync`, switching away from IPVS also stops its sync daemons.
+    /// balancer.
     ///
     /// # Errors
     /// If this kernel lacks that balancer.
     pub fn open_alone(
         choice: Dataplane,
-        owned: &BTreeSet<Key>,
-        end_sync: bool,
+        record: &mut ServiceRecord,
     ) -> Result<Self, BalancerError> {
         let opened = Self::open(choice)?;
         match &opened {
@@ -106,10 +99,8 @@ impl Balancer {
             // Only if IPVS is already loaded: do not load it just to clean up.
             Self::Nftables(_) if ipvs_module::is_loaded() => {
                 let mut ipvs = Ipvs::open()?;
-                if end_sync {
-                    ipvs.stop_sync()?;
-                }
-                let left = ipvs.remove_stale(&Table::new(), owned)?;
+                ipvs.restore_settings(record);
+                let left = ipvs.remove_stale(&Table::new(), record.keys())?;
                 if let Some((key, why)) = left.into_iter().next() {
                     return Err(BalancerError::Left(key, why));
                 }
@@ -125,10 +116,10 @@ impl Balancer {
     /// If this kernel lacks that balancer.
     pub fn open(choice: Dataplane) -> Result<Self, BalancerError> {
         match choice {
-            Dataplane::Ipvs => Ok(Self::Ipvs(Ipvs::open()?)),
+            Dataplane::Ipvs => Ok(Self::Ipvs(Ipvs::open()?.into())),
             Dataplane::Nftables => Ok(Self::Nftables(Nftables::open()?.into())),
             Dataplane::Auto => match Ipvs::open() {
-                Ok(ipvs) => Ok(Self::Ipvs(ipvs)),
+                Ok(ipvs) => Ok(Self::Ipvs(ipvs.into())),
                 Err(kernel::Error::NoIpvs) => Ok(Self::Nftables(Nftables::open()?.into())),
                 Err(error) => Err(error.into()),
             },

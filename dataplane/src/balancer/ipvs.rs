@@ -1,32 +1,38 @@
 //! The IPVS backend: turns desired services into kernel requests, and reads the actual ones.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Duration;
 
+use leasehold_dataplane_core::connection::IpvsTimeouts;
 use leasehold_dataplane_core::service::{
     Drains, Existing, ExistingServer, Key, Load, Loads, Op, Put, Removals, Server, Settings,
-    Stickiness, Sync, Table, Traffic, amend, diff,
+    Stickiness, Table, Traffic, amend, diff,
 };
 use leasehold_ipvs::{
     Checksum, Client, Destination, DestinationStatus, Encapsulation, Error, Flags, Persistence,
-    Refusal, Request, Service, ServiceId, ServiceStatus, Stats, SyncDaemon, SyncState, Timeouts,
+    Refusal, Request, Service, ServiceId, ServiceStatus, Stats, Timeouts,
 };
 use leasehold_model::{
-    BootNanos, Family, Forward, GroupId, LvsTimeouts, Protocol, SchedulerFlags, Tunnel,
+    BootNanos, Family, Forward, GroupId, LvsTimeouts, Problem, Protocol, SchedulerFlags, Tunnel,
     TunnelChecksum, TunnelKind,
 };
 
 use crate::balancer::expiry;
 use crate::balancer::pass::{DesiredServices, Failures, PassResult};
-use crate::balancer::service_record::ServiceRecord;
+use crate::balancer::service_record::{Owned, ServiceRecord};
+use crate::balancer::sync_daemons::{self, Master};
 use crate::connections::ipvs_listing::Listing;
 
-/// The address of the service with which a handover fills a batch of synced connections, and of its
-/// flows. Every service at this address is ours.
+const KERNEL_TCP_TIMEOUT_S: u32 = 15 * 60;
+/// Linux sends its first keepalive after two hours, and gives up 11 minutes later.
+const RAISED_TCP_TIMEOUT_S: u32 = 135 * 60;
+
+/// The address of the service that makes IPVS tell of its newest connection, and of its flows. Every
+/// service at this address is ours.
 pub(crate) const FILLER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 88, 48, 1));
 
-/// Whether this is the service that fills a batch.
-pub(crate) fn is_filler(key: Key) -> bool {
+fn is_filler(key: Key) -> bool {
     matches!(key, Key::Address { address: FILLER, .. })
 }
 
@@ -40,6 +46,7 @@ pub struct Ipvs {
     absent: BTreeSet<Key>,
     removals: Removals,
     listing: Listing,
+    master: Master,
 }
 
 impl Ipvs {
@@ -52,6 +59,7 @@ impl Ipvs {
             absent: BTreeSet::new(),
             removals: Removals::default(),
             listing: Listing::default(),
+            master: Master::default(),
         })
     }
 
@@ -136,10 +144,6 @@ impl Ipvs {
             let ops = diff(&table, &now_there, &self.removals, &mut fresh, now, desired.drain_for);
             failures = self.execute(&ops)?;
         }
-        // Start sync last, because the kernel rejects mixed-family services while a sync daemon
-        // runs.
-        let unsynced = self.set_sync(desired.sync, desired.end_sync).err();
-        let unsynced = unsynced.map(|error| error.to_string());
         let by_server = before.iter().flat_map(|(key, service)| {
             service.servers.iter().map(|server| ((*key, server.address), server.load))
         });
@@ -149,8 +153,8 @@ impl Ipvs {
             read_at: crate::fence::boot_now(),
             ..Loads::default()
         };
-        self.listing.start(to_list);
-        Ok(PassResult { failures, sync_error: unsynced, loads, ended, has_others })
+        self.listing.start(to_list, desired.flows);
+        Ok(PassResult { failures, loads, ended, has_others })
     }
 
     /// Removes unwanted services: see [`crate::Balancer::remove_stale`].
@@ -179,14 +183,56 @@ impl Ipvs {
         Ok(failures)
     }
 
-    /// Stops the sync daemons, even if another program started them. Call it before removing the
-    /// services. A synced connection that arrives without its service gets no real server, and with
-    /// TUN the kernel then drops every later packet from that client port.
+    /// Runs our master sync daemon, and returns where it sends from. Call it before a pass, since the
+    /// kernel refuses a real server of another address family while a sync daemon runs.
     ///
     /// # Errors
-    /// If the kernel refuses.
-    pub fn stop_sync(&mut self) -> Result<(), Error> {
-        self.set_sync(None, true)
+    /// If something keeps IPVS from telling of its connections.
+    pub fn run_sync(&mut self, record: &mut ServiceRecord) -> Result<SocketAddr, Problem> {
+        self.master.run(&mut self.client, record).inspect_err(|_| self.stop_sync(record))
+    }
+
+    /// Stops our sync daemons, and leaves another program's alone.
+    pub fn stop_sync(&mut self, record: &mut ServiceRecord) {
+        sync_daemons::end(&mut self.client, record);
+    }
+
+    /// Stops our sync daemons, and restores the timeout.
+    pub fn restore_settings(&mut self, record: &mut ServiceRecord) {
+        self.stop_sync(record);
+        self.raise_tcp_timeout(false, record);
+    }
+
+    /// Raises the kernel's default timeout of idle TCP connections if that `is_wanted`, and restores it
+    /// otherwise. An operator's own value stays. Returns the timeouts.
+    pub fn raise_tcp_timeout(
+        &mut self,
+        is_wanted: bool,
+        record: &mut ServiceRecord,
+    ) -> IpvsTimeouts {
+        let mut timeouts = self.client.timeouts().unwrap_or_default();
+        let change = match (is_wanted, timeouts.tcp) {
+            (true, Some(KERNEL_TCP_TIMEOUT_S)) => Some(RAISED_TCP_TIMEOUT_S),
+            (false, Some(RAISED_TCP_TIMEOUT_S)) if record.has(Owned::TcpTimeout) => {
+                Some(KERNEL_TCP_TIMEOUT_S)
+            }
+            _ => None,
+        };
+        if change.is_some() {
+            record.note_or_warn(Owned::TcpTimeout, true);
+            match self
+                .request(Request::SetTimeouts(Timeouts { tcp: change, ..Timeouts::default() }))
+            {
+                Ok(()) => timeouts.tcp = change,
+                Err(error) => tracing::debug!(%error, "cannot change IPVS's TCP timeout"),
+            }
+        }
+        if record.has(Owned::TcpTimeout) && timeouts.tcp != Some(RAISED_TCP_TIMEOUT_S) {
+            record.note_or_warn(Owned::TcpTimeout, false);
+        }
+        let [tcp, tcp_fin, udp] = [timeouts.tcp, timeouts.tcp_fin, timeouts.udp]
+            .map(|seconds| Duration::from_secs(seconds.unwrap_or(KERNEL_TCP_TIMEOUT_S).into()));
+        IpvsTimeouts { tcp, tcp_fin, udp }
     }
 
     /// Reads from the kernel the services for which `wanted` is true.
@@ -265,34 +311,6 @@ impl Ipvs {
         Ok(())
     }
 
-    /// Starts and stops the sync daemons. If `wanted` is `None` and `end` is false, nothing is
-    /// changed, because a running daemon then belongs to another program.
-    fn set_sync(&mut self, wanted: Option<&Sync>, end: bool) -> Result<(), Error> {
-        if wanted.is_none() && !end {
-            return Ok(());
-        }
-        let running = self.client.sync_daemons()?;
-        for (state, run) in [
-            (SyncState::Master, wanted.filter(|sync| sync.master)),
-            (SyncState::Backup, wanted.filter(|sync| !(sync.serves && is_backup_only()))),
-        ] {
-            let is = running.iter().find(|daemon| daemon.state == state);
-            let run = run.map(|sync| sync_daemon(&sync.daemon, state));
-            if let (Some(is), Some(run)) = (is, &run)
-                && is_same(is, run)
-            {
-                continue;
-            }
-            if is.is_some() {
-                self.request(Request::StopSync(state))?;
-            }
-            if let Some(run) = run {
-                self.request(Request::StartSync(run))?;
-            }
-        }
-        Ok(())
-    }
-
     fn request(&mut self, request: Request) -> Result<(), Error> {
         match self.client.apply(&[request])?.pop() {
             None => Ok(()),
@@ -301,47 +319,9 @@ impl Ipvs {
     }
 }
 
-/// Whether `net.ipv4.vs.backup_only` is on. If so, IPVS stops balancing while a backup daemon runs.
-fn is_backup_only() -> bool {
-    crate::host::sysctl::IpvsSwitch("backup_only").is_on().unwrap_or(false)
-}
-
 /// Whether a delete failed because the service, or its whole address family, does not exist.
 fn is_absence(refusal: &Refusal) -> bool {
     [libc::ESRCH, libc::EAFNOSUPPORT].into_iter().any(|errno| refusal.errno() == Some(errno))
-}
-
-/// Compares the actual sync daemon with the desired one, ignoring options left to the kernel.
-fn is_same(is: &SyncDaemon, run: &SyncDaemon) -> bool {
-    fn open_or<T: PartialEq>(wanted: Option<&T>, is: Option<&T>) -> bool {
-        wanted.is_none() || wanted == is
-    }
-    (is.state, &is.interface, is.sync_id) == (run.state, &run.interface, run.sync_id)
-        && open_or(run.max_length.as_ref(), is.max_length.as_ref())
-        && open_or(run.group.as_ref(), is.group.as_ref())
-        && open_or(run.port.as_ref(), is.port.as_ref())
-        && open_or(run.ttl.as_ref(), is.ttl.as_ref())
-}
-
-/// The sync daemon's settings as the kernel will report them.
-pub(crate) fn sync_daemon(daemon: &leasehold_model::SyncDaemon, state: SyncState) -> SyncDaemon {
-    // As in `start_sync_thread`: a datagram holds 65,535 bytes including its IP and UDP headers,
-    // and 0 means the default.
-    let headers = if daemon.group.is_some_and(|group| group.is_ipv6()) { 48 } else { 28 };
-    let least = match state {
-        SyncState::Master => 1,
-        SyncState::Backup => 1024,
-    };
-    let length = daemon.maxlen.filter(|length| *length != 0);
-    SyncDaemon {
-        state,
-        interface: daemon.interface.clone(),
-        sync_id: daemon.id.into(),
-        max_length: length.map(|length| length.clamp(least, u16::MAX - headers)),
-        group: daemon.group,
-        port: daemon.port,
-        ttl: daemon.ttl,
-    }
 }
 
 fn request(op: &Op) -> Request {

@@ -1,7 +1,7 @@
 //! Load balancing: programs IPVS or nftables, with their sysctls and rules, and removes them again.
 //! The modules are listed by rank, as explained in `lib.rs`.
 
-pub mod handover;
+pub mod records;
 mod service_probe;
 
 mod backend;
@@ -11,12 +11,15 @@ pub mod ipvs;
 pub mod expiry;
 mod ipvs_sysctl;
 pub mod nftables;
-pub mod sync_pace;
 
 mod pass;
-mod service_record;
 pub mod tables;
 
+mod sync_daemons;
+
+mod service_record;
+
+pub use crate::connections::ipvs_listing::FlowSource;
 pub use backend::{Balancer, BalancerError, clear, clear_tables};
 pub use ipvs_sysctl::IpvsSysctl;
 pub use pass::{DesiredServices, Failures, PassResult};

@@ -5,14 +5,15 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use leasehold_dataplane_core::service::{
-    Change, Key, Loads, Ruleset, Service, Table, counted_server, refused, unservable,
+    Change, Key, Load, Loads, Ruleset, Service, Table, Tags, counted_server, refused, unservable,
 };
-use leasehold_model::{BootNanos, PortSet, Rest};
+use leasehold_model::{BootNanos, PortSet, Problem, Rest};
 
 use crate::balancer::pass::{DesiredServices, Failures, PassResult};
 use crate::balancer::tables::{BALANCER, NftError, OwnTable, Rule, list_chains, nft};
-use crate::connections::conntrack::Conntrack;
+use crate::connections::stale_flows::StaleFlows;
 use crate::fence::boot_now;
+use crate::host::sysctl::lacks_conntrack_events;
 
 /// How long to wait before retrying a refused service.
 const REFUSED_FOR: Duration = Duration::from_secs(60);
@@ -33,7 +34,9 @@ pub struct Nftables {
     reading_took: Duration,
     /// The services that caused the kernel to refuse the whole table.
     refused: BTreeMap<Key, Refused>,
-    conntrack: Conntrack,
+    stale_flows: StaleFlows,
+    /// No connection is learnt, whatever the services say.
+    is_obstructed: bool,
     /// Each real server's connections, over all rules that it has had.
     connections: BTreeMap<(Key, SocketAddr), u64>,
     /// By a rule's handle: the packets that `connections` includes.
@@ -53,6 +56,12 @@ struct Refused {
     at: Instant,
 }
 
+/// Why no connection is learnt from conntrack.
+#[must_use]
+pub fn events_are_off() -> Problem {
+    Problem::new("net.netfilter.nf_conntrack_events is 0", "set it to 1")
+}
+
 impl Nftables {
     /// # Errors
     /// If `nft` is missing, or the kernel has no nftables.
@@ -64,7 +73,8 @@ impl Nftables {
             reading_due: Instant::now(),
             reading_took: Duration::ZERO,
             refused: BTreeMap::new(),
-            conntrack: Conntrack::spawn().map_err(NftError::Run)?,
+            stale_flows: StaleFlows::spawn().map_err(NftError::Run)?,
+            is_obstructed: false,
             connections: BTreeMap::new(),
             counted: BTreeMap::new(),
             counted_at: boot_now(),
@@ -92,12 +102,10 @@ impl Nftables {
                 failures.insert(*key, refused.why.clone());
             }
         }
-        let unsynced = desired.sync.map(|_| "nftables does not support connection sync".to_owned());
         Ok(PassResult {
             failures,
-            sync_error: unsynced,
             loads: self.loads(desired.table),
-            ended: self.conntrack.take_ended(),
+            ended: self.stale_flows.take_ended(),
             has_others: false,
         })
     }
@@ -134,8 +142,20 @@ impl Nftables {
         self.ruleset.services().iter().filter_map(|(key, service)| service.ports(*key)).collect()
     }
 
+    /// The tags of the services with persistence.
+    #[must_use]
+    pub fn tags(&self) -> &BTreeMap<Key, Tags> {
+        self.ruleset.tags()
+    }
+
+    /// Says why conntrack tells of no connection, if that is so. Call it before each pass.
+    pub fn check_events(&mut self) -> Option<Problem> {
+        self.is_obstructed = lacks_conntrack_events();
+        self.is_obstructed.then(events_are_off)
+    }
+
     pub(crate) async fn connections_ended(&self) {
-        self.conntrack.has_ended.notified().await;
+        self.stale_flows.has_ended.notified().await;
     }
 
     fn changes(&self, table: &Table) -> Changes {
@@ -168,8 +188,11 @@ impl Nftables {
             self.write()?;
         }
         if has_changes || !is_done {
-            let served = self.served().map(|(key, service)| (*key, service.clone()));
-            self.conntrack.handle_table(served.collect());
+            let served = self.served().map(|(key, service)| {
+                let keeps_connections = service.keeps_connections && !self.is_obstructed;
+                (*key, Service { keeps_connections, ..service.clone() })
+            });
+            self.stale_flows.handle_table(served.collect());
         }
         Ok(())
     }
@@ -250,17 +273,17 @@ impl Nftables {
         rules.into_iter().filter_map(count).collect()
     }
 
+    /// Only the records know the open connections.
     fn loads(&mut self, table: &Table) -> Loads {
-        let open = self.conntrack.loads();
         let mut loads = Loads::default();
         for (key, service) in table.iter().filter(|(_, service)| !service.is_standby) {
             for server in service.servers.iter().map(|server| (*key, server.address)) {
-                let mut load = open.by_server.get(&server).copied().unwrap_or_default();
+                let mut load = Load::default();
                 load.traffic.connections = self.connections.get(&server).copied().unwrap_or(0);
                 loads.by_server.insert(server, load);
             }
         }
         self.connections.retain(|server, _| loads.by_server.contains_key(server));
-        Loads { by_server: loads.by_server, read_at: self.counted_at, ..open }
+        Loads { read_at: self.counted_at, ..loads }
     }
 }

@@ -1,11 +1,14 @@
 //! What a balancer is given for one pass, and what it returns.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_dataplane_core::service::{Key, Loads, Sync, Table};
+use leasehold_dataplane_core::service::{Key, Loads, Table};
 use leasehold_dataplane_core::tickle::ClientConnection;
 use leasehold_model::LvsTimeouts;
+
+use crate::connections::ipvs_listing::FlowSource;
 
 /// The desired state for one reconcile pass.
 #[derive(Debug)]
@@ -13,9 +16,8 @@ pub struct DesiredServices<'a> {
     pub table: &'a Table,
     /// The services that we own. An owned service is removed if it is not in `table`.
     pub owned: &'a BTreeSet<Key>,
-    pub sync: Option<&'a Sync>,
-    /// The sync daemon was removed from the configuration: stop it.
-    pub end_sync: bool,
+    /// Spares IPVS the reading of its table.
+    pub flows: Option<&'a Arc<dyn FlowSource>>,
     pub timeouts: Option<LvsTimeouts>,
     /// How long a real server that was removed from the configuration may keep its connections.
     pub drain_for: Duration,
@@ -28,8 +30,6 @@ pub type Failures = BTreeMap<Key, String>;
 #[derive(Debug, Default)]
 pub struct PassResult {
     pub failures: Failures,
-    /// Why connection synchronisation could not be set up, if it failed.
-    pub sync_error: Option<String>,
     pub loads: Loads,
     /// The TCP connections that were ended since the last pass. Their clients do not know yet.
     pub ended: Vec<ClientConnection>,

@@ -39,8 +39,7 @@ fn program(choice: Dataplane, table: &mut Table) -> Result<Failures, BalancerErr
     let desired = DesiredServices {
         table,
         owned: &BTreeSet::new(),
-        sync: None,
-        end_sync: false,
+        flows: None,
         timeouts: None,
         drain_for: Duration::ZERO,
     };

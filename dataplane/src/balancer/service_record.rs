@@ -39,18 +39,21 @@ pub enum Owned {
     ExpireTemplates,
     SloppyTcp,
     Conntrack,
+    /// The raised timeout of IPVS's idle TCP connections.
+    TcpTimeout,
     /// The nftables tables.
     Tables,
 }
 
 impl Owned {
-    const ALL: [Self; 7] = [
+    const ALL: [Self; 8] = [
         Self::SyncDaemon,
         Self::SyncPace,
         Self::ExpireNodestConn,
         Self::ExpireTemplates,
         Self::SloppyTcp,
         Self::Conntrack,
+        Self::TcpTimeout,
         Self::Tables,
     ];
 
@@ -63,6 +66,7 @@ impl Owned {
             Self::ExpireTemplates => "expire_quiescent_template",
             Self::SloppyTcp => "sloppy_tcp",
             Self::Conntrack => "conntrack",
+            Self::TcpTimeout => "tcp timeout",
             Self::Tables => "rule table",
         }
     }

@@ -1,273 +1,254 @@
-//! Reads the conntrack table, mainly for nftables: counts each real server's connections, and
-//! deletes [stale flows](Flow::is_stale). A thread of its own does that, because a large table takes
-//! seconds to read, and a takeover must not wait for it.
+//! Reads the conntrack table, and deletes entries that were read. All calls block.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::ControlFlow;
-use std::sync::Arc;
-use std::sync::mpsc::{self, RecvTimeoutError};
-use std::time::{Duration, Instant};
 
-use leasehold_dataplane_core::service::{Flow, FlowState, Key, Loads, Table};
-use leasehold_dataplane_core::tickle::ClientConnection;
+use leasehold_dataplane_core::connection::{Kind, Record, State};
+use leasehold_dataplane_core::service::{Flow, FlowState};
 use leasehold_model::Protocol;
 use netlink_packet_core::{NLM_F_ACK, NLM_F_DUMP};
-use netlink_packet_netfilter::conntrack::{
-    ConntrackAttribute, ConntrackMessage, IPTuple, ProtoInfo, ProtoInfoTCP, ProtoTuple, Status,
-    Tuple,
-};
-use netlink_packet_netfilter::{
-    NetfilterHeader, NetfilterMessage, NetfilterMessageInner, NetfilterProtoFamily,
-};
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_NETFILTER;
-use tokio::sync::{Notify, watch};
 
 use crate::host::sysctl::conntrack_usage;
-use crate::netlink::netfilter::request;
+use crate::netlink::raw::{self, Reply, attribute, attributes};
 
-const SEARCH_INTERVAL: Duration = Duration::from_secs(2);
-/// Periodic searches use at most `1 / SEARCH_SHARE` of a processor.
-const SEARCH_SHARE: u32 = 100;
+/// The numbers of `linux/netfilter/nfnetlink_conntrack.h` and `nf_conntrack_common.h`.
+pub(crate) mod number {
+    pub(crate) const NEW: libc::c_int = 0x100;
+    pub(crate) const GET: libc::c_int = 0x101;
+    pub(crate) const DELETE: libc::c_int = 0x102;
 
-/// The thread ends when this is dropped.
-#[derive(Debug)]
-pub(crate) struct Conntrack {
-    table: watch::Sender<Table>,
-    search_now: mpsc::SyncSender<()>,
-    loads: watch::Receiver<Loads>,
-    ended: mpsc::Receiver<Vec<ClientConnection>>,
-    /// Signalled when there is something to [take](Self::take_ended).
-    pub(crate) has_ended: Arc<Notify>,
+    pub(crate) const ORIGINAL: u16 = 1;
+    pub(crate) const REPLY: u16 = 2;
+    pub(crate) const STATUS: u16 = 3;
+    pub(crate) const PROTOCOL_INFO: u16 = 4;
+    pub(crate) const SOURCE_NAT: u16 = 6;
+    pub(crate) const TIMEOUT: u16 = 7;
+    pub(crate) const DESTINATION_NAT: u16 = 13;
+    pub(crate) const STATUS_MASK: u16 = 26;
+
+    /// The parts of a tuple.
+    pub(crate) const ADDRESSES: u16 = 1;
+    pub(crate) const PORTS: u16 = 2;
+    /// The source and the destination, in `ADDRESSES` and in `PORTS`.
+    pub(crate) const IPV4_ENDS: [u16; 2] = [1, 2];
+    pub(crate) const IPV6_ENDS: [u16; 2] = [3, 4];
+    pub(crate) const PORT_ENDS: [u16; 2] = [2, 3];
+    pub(crate) const PROTOCOL: u16 = 1;
+
+    /// In `PROTOCOL_INFO`, and in that.
+    pub(crate) const TCP: u16 = 1;
+    pub(crate) const TCP_STATE: u16 = 1;
+
+    pub(crate) const SEEN_REPLY: u32 = 1 << 1;
+    pub(crate) const ASSURED: u32 = 1 << 2;
+    pub(crate) const CONFIRMED: u32 = 1 << 3;
 }
 
-impl Conntrack {
-    pub(crate) fn spawn() -> io::Result<Self> {
-        let (table, tables) = watch::channel(Table::new());
-        let (found, loads) = watch::channel(Loads::default());
-        let (search_now, requests) = mpsc::sync_channel(1);
-        let (sender, ended) = mpsc::sync_channel(1);
-        let has_ended = Arc::new(Notify::new());
-        let signal = has_ended.clone();
-        let report = move |connections| {
-            if sender.send(connections).is_ok() {
-                signal.notify_one();
-            }
-        };
-        std::thread::Builder::new()
-            .name("conntrack".to_owned())
-            .spawn(move || run(&tables, &requests, &found, report))?;
-        Ok(Self { table, search_now, loads, ended, has_ended })
-    }
+/// `TCP_CONNTRACK_*`.
+const SYN_SENT: u8 = 1;
+const SYN_RECEIVED: u8 = 2;
+pub(crate) const ESTABLISHED: u8 = 3;
+const FIN_WAIT: u8 = 4;
+pub(crate) const CLOSE_WAIT: u8 = 5;
+const LAST_ACK: u8 = 6;
 
-    /// Call this after the kernel has got `table`.
-    pub(crate) fn handle_table(&self, table: Table) {
-        let has_udp = |table: &Table| {
-            table.keys().any(|key| !matches!(key, Key::Address { protocol: Protocol::Tcp, .. }))
-        };
-        let before = self.table.send_replace(table);
-        let table = self.table.borrow();
-        let has_changed_quiescent = table.iter().any(|(key, service)| {
-            !service.quiescent.is_empty()
-                && before.get(key).is_none_or(|was| was.quiescent != service.quiescent)
-        });
-        if has_changed_quiescent || has_udp(&before) || has_udp(&table) {
-            // If the channel is full, a search is due anyway.
-            let _ = self.search_now.try_send(());
-        }
-    }
-
-    /// The TCP connections whose entries were deleted since the last call.
-    pub(crate) fn take_ended(&self) -> Vec<ClientConnection> {
-        self.ended.try_iter().flatten().collect()
-    }
-
-    /// The open connections at the last search.
-    pub(crate) fn loads(&self) -> Loads {
-        self.loads.borrow().clone()
-    }
+/// An entry of TCP, UDP or SCTP.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Entry {
+    pub(crate) protocol: Protocol,
+    pub(crate) client: SocketAddr,
+    pub(crate) destination: SocketAddr,
+    pub(crate) real: SocketAddr,
+    pub(crate) source: SocketAddr,
+    status: u32,
+    /// An event has it only if it has changed.
+    tcp_state: Option<u8>,
 }
 
-fn run(
-    table: &watch::Receiver<Table>,
-    requests: &mpsc::Receiver<()>,
-    found: &watch::Sender<Loads>,
-    report_ended: impl Fn(Vec<ClientConnection>),
-) {
-    let mut before = Table::new();
-    let mut pause = SEARCH_INTERVAL;
-    let mut is_logged = false;
-    while requests.recv_timeout(pause) != Err(RecvTimeoutError::Disconnected) {
-        let begun = Instant::now();
-        let current = table.borrow().clone();
-        let mut ended = Vec::new();
-        let result = search(table, &before, &mut ended);
-        if !ended.is_empty() {
-            report_ended(ended);
-        }
-        pause = SEARCH_INTERVAL.max(begun.elapsed() * SEARCH_SHARE);
-        match result {
-            Ok(loads) => {
-                found.send_replace(Loads { search_interval: pause, ..loads });
-                (before, is_logged) = (current, false);
-            }
-            Err(_) if is_logged => {}
-            Err(error) => {
-                tracing::warn!(%error, "cannot search the conntrack table, so clients may stay with a dead real server");
-                found.send_modify(|loads| loads.search_interval = Duration::MAX);
-                is_logged = true;
+/// Which entries the kernel is asked for. A kernel before 5.15 sends all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Filter {
+    All,
+    Unanswered,
+}
+
+impl Entry {
+    pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
+        let (mut original, mut reply, mut status, mut tcp_state) = (None, None, 0, None);
+        for (kind, value) in attributes(bytes) {
+            match kind {
+                number::ORIGINAL => original = tuple(value),
+                number::REPLY => reply = tuple(value),
+                number::STATUS => status = u32::from_be_bytes(*value.first_chunk()?),
+                number::PROTOCOL_INFO => {
+                    let tcp = attribute(value, number::TCP);
+                    tcp_state =
+                        tcp.and_then(|tcp| attribute(tcp, number::TCP_STATE)?.first().copied());
+                }
+                _ => {}
             }
         }
+        let ((protocol, [client, destination]), (_, [real, source])) = (original?, reply?);
+        Some(Self { protocol, client, destination, real, source, status, tcp_state })
     }
-}
 
-/// Judges each flow by the newest table, because a real server may come up meanwhile.
-fn search(
-    table: &watch::Receiver<Table>,
-    before: &Table,
-    ended: &mut Vec<ClientConnection>,
-) -> io::Result<Loads> {
-    let mut loads = Loads::default();
-    if table.borrow().is_empty() && before.is_empty() {
-        return Ok(loads);
-    }
-    let writer = Socket::new(NETLINK_NETFILTER)?;
-    dump(Vec::new(), |flow, header, entry| {
-        if let Some(server) = flow.real_server(&table.borrow()) {
-            if entry.iter().any(has_reply) {
-                loads.replied.insert(server.0);
-            }
-            let load = loads.by_server.entry(server).or_default();
-            if flow.protocol == Protocol::Tcp && flow.state == FlowState::Established {
-                load.active += 1;
-            } else {
-                load.inactive += 1;
-            }
-        }
-        if flow.is_stale(&table.borrow(), before) {
-            ended.extend(flow.waiting_client());
-            delete(&writer, header, entry)?;
-        }
-        Ok(ControlFlow::Continue(()))
-    })?;
-    Ok(loads)
-}
-
-/// Deletes the entries that have one of `addresses`, before or after their translation.
-pub(crate) fn delete_all(addresses: &BTreeSet<IpAddr>) -> io::Result<()> {
-    use ConntrackAttribute::{CtaTupleOrig, CtaTupleReply};
-    use IPTuple::{DestinationAddress, SourceAddress};
-    if conntrack_usage().is_none_or(|(entries, _)| entries == 0) {
-        return Ok(());
-    }
-    let has_address = |attribute: &ConntrackAttribute| {
-        let (CtaTupleOrig(tuple) | CtaTupleReply(tuple)) = attribute else { return false };
-        let [Tuple::Ip(ends), ..] = &tuple[..] else { return false };
-        ends.iter().any(|end| {
-            matches!(end, SourceAddress(own) | DestinationAddress(own) if addresses.contains(own))
-        })
-    };
-    let writer = Socket::new(NETLINK_NETFILTER)?;
-    dump_entries(Vec::new(), |header, entry| {
-        if entry.iter().any(has_address) {
-            delete(&writer, header, entry)?;
-        }
-        Ok(ControlFlow::Continue(()))
-    })
-}
-
-/// The whole entry includes its zone and its id, which a newer flow does not match.
-fn delete(
-    writer: &Socket,
-    header: NetfilterHeader,
-    entry: Vec<ConntrackAttribute>,
-) -> io::Result<()> {
-    let delete = NetfilterMessage::new(header, ConntrackMessage::Delete(entry));
-    match request(writer, delete, NLM_F_ACK, |reply| reply.and(Ok(ControlFlow::Continue(())))) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        result => result,
-    }
-}
-
-/// Passes the flows to `each`, until that breaks off. Newer kernels spare us those that are not
-/// translated.
-pub(crate) fn read(mut each: impl FnMut(Flow) -> io::Result<ControlFlow<()>>) -> io::Result<()> {
-    dump(vec![ConntrackAttribute::CtaStatus(Status::DstNat)], |flow, _, _| each(flow))
-}
-
-fn dump(
-    filter: Vec<ConntrackAttribute>,
-    mut each: impl FnMut(Flow, NetfilterHeader, Vec<ConntrackAttribute>) -> io::Result<ControlFlow<()>>,
-) -> io::Result<()> {
-    dump_entries(filter, |header, entry| match flow(&entry) {
-        Some(flow) => each(flow, header, entry),
-        None => Ok(ControlFlow::Continue(())),
-    })
-}
-
-fn dump_entries(
-    filter: Vec<ConntrackAttribute>,
-    mut each: impl FnMut(NetfilterHeader, Vec<ConntrackAttribute>) -> io::Result<ControlFlow<()>>,
-) -> io::Result<()> {
-    let all_families = NetfilterHeader::new(NetfilterProtoFamily::Unspec, 0, 0);
-    let dump = NetfilterMessage::new(all_families, ConntrackMessage::Get(filter));
-    request(&Socket::new(NETLINK_NETFILTER)?, dump, NLM_F_DUMP, |message| {
-        let message = message?;
-        if let NetfilterMessageInner::Conntrack(ConntrackMessage::New(entry)) = message.inner {
-            return each(message.header, entry);
-        }
-        Ok(ControlFlow::Continue(()))
-    })
-}
-
-fn has_reply(attribute: &ConntrackAttribute) -> bool {
-    matches!(attribute, ConntrackAttribute::CtaStatus(status) if status.contains(Status::SeenReply))
-}
-
-/// The state of a TCP entry, by its `TCP_CONNTRACK_*` number.
-fn tcp_state(attribute: &ConntrackAttribute) -> Option<FlowState> {
-    let ConntrackAttribute::CtaProtoInfo(info) = attribute else { return None };
-    let [ProtoInfo::TCP(tcp)] = &info[..] else { return None };
-    tcp.iter().find_map(|field| {
-        let ProtoInfoTCP::State(number) = field else { return None };
-        Some(match number {
-            1 => FlowState::Unanswered,
-            2 => FlowState::Opening,
-            3 => FlowState::Established,
-            4 | 5 => FlowState::HalfClosed,
+    pub(crate) fn flow(&self) -> Flow {
+        let state = match self.tcp_state.unwrap_or(ESTABLISHED) {
+            SYN_SENT => FlowState::Unanswered,
+            SYN_RECEIVED => FlowState::Opening,
+            ESTABLISHED => FlowState::Established,
+            FIN_WAIT | CLOSE_WAIT => FlowState::HalfClosed,
             _ => FlowState::Closed,
-        })
-    })
+        };
+        let Self { protocol, client, destination, real: translated, .. } = *self;
+        Flow { protocol, state, client, destination, translated }
+    }
+
+    /// `None` for SCTP, and for a TCP connection that has had no reply.
+    pub(crate) fn record(&self) -> Option<Record> {
+        let has = |bit| self.status & bit != 0;
+        let (kind, state) = match (self.protocol, self.tcp_state.unwrap_or(ESTABLISHED)) {
+            (Protocol::Udp, _) => (Kind::Udp, State::Established),
+            (Protocol::Sctp, _) => return None,
+            (Protocol::Tcp, _) if !has(number::SEEN_REPLY) => return None,
+            (Protocol::Tcp, ESTABLISHED) if has(number::ASSURED) => (Kind::Tcp, State::Established),
+            (Protocol::Tcp, SYN_SENT..=ESTABLISHED) => (Kind::Tcp, State::Opening),
+            (Protocol::Tcp, FIN_WAIT..=LAST_ACK) => (Kind::Tcp, State::HalfClosed),
+            (Protocol::Tcp, _) => (Kind::Tcp, State::Closed),
+        };
+        let record = Record::new(kind, self.client, self.destination, self.real);
+        Some(Record { state, source: self.source, ..record })
+    }
 }
 
-fn flow(entry: &[ConntrackAttribute]) -> Option<Flow> {
-    use ConntrackAttribute::{CtaTupleOrig, CtaTupleReply};
-    let [CtaTupleOrig(original), CtaTupleReply(reply), ..] = entry else { return None };
-    let (protocol, client, destination) = parse(original)?;
-    let (_, translated, _) = parse(reply)?;
-    let state = entry.iter().find_map(tcp_state).unwrap_or(FlowState::Established);
-    Some(Flow { protocol, state, client, destination, translated })
-}
-
-/// Protocol, source and destination. The patterns have the order in which the kernel writes the
-/// attributes.
-fn parse(tuple: &[Tuple]) -> Option<(Protocol, SocketAddr, SocketAddr)> {
-    use IPTuple::{DestinationAddress, SourceAddress};
-    use ProtoTuple::{DestinationPort, SourcePort};
-    let [Tuple::Ip(addresses), Tuple::Proto(ports), ..] = tuple else { return None };
-    let [SourceAddress(from), DestinationAddress(to), ..] = addresses[..] else { return None };
-    let [ProtoTuple::Protocol(protocol), SourcePort(from_port), DestinationPort(to_port), ..] =
-        ports[..]
-    else {
-        return None;
-    };
-    let protocol = match i32::from(u8::from(protocol)) {
+/// The protocol, the source and the destination.
+fn tuple(bytes: &[u8]) -> Option<(Protocol, [SocketAddr; 2])> {
+    let ports = attribute(bytes, number::PORTS)?;
+    let protocol = match i32::from(*attribute(ports, number::PROTOCOL)?.first()?) {
         libc::IPPROTO_TCP => Protocol::Tcp,
         libc::IPPROTO_UDP => Protocol::Udp,
         libc::IPPROTO_SCTP => Protocol::Sctp,
         _ => return None,
     };
-    Some((protocol, (from, from_port).into(), (to, to_port).into()))
+    let addresses = addresses(bytes)?;
+    let end = |nth: usize| {
+        let port = attribute(ports, number::PORT_ENDS[nth])?.first_chunk()?;
+        Some(SocketAddr::new(addresses[nth], u16::from_be_bytes(*port)))
+    };
+    Some((protocol, [end(0)?, end(1)?]))
+}
+
+fn addresses(tuple: &[u8]) -> Option<[IpAddr; 2]> {
+    let mut all = attributes(attribute(tuple, number::ADDRESSES)?).map(|(_, bytes)| {
+        let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+        v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
+    });
+    Some([all.next()??, all.next()??])
+}
+
+/// Passes each entry to `each`, until that breaks off. Returns whether the whole table was read.
+pub(crate) fn read(
+    filter: Filter,
+    mut each: impl FnMut(Entry, &[u8]) -> io::Result<ControlFlow<()>>,
+) -> io::Result<bool> {
+    let mut request = Vec::new();
+    if filter == Filter::Unanswered {
+        raw::put(&mut request, number::STATUS, &[0; 4]);
+        raw::put(&mut request, number::STATUS_MASK, &number::SEEN_REPLY.to_be_bytes());
+    }
+    let each = |bytes: &[u8]| {
+        Entry::parse(bytes).map_or(Ok(ControlFlow::Continue(())), |it| each(it, bytes))
+    };
+    dump(&Socket::new(NETLINK_NETFILTER)?, number::GET, &request, each)
+}
+
+/// Passes on the translated connections as records, until `each` returns false.
+///
+/// # Errors
+/// If the table can't be read.
+pub fn read_records(mut each: impl FnMut(Record) -> bool) -> io::Result<()> {
+    let each = |entry: Entry, _: &[u8]| {
+        let record = entry.record().filter(|it| it.real != it.vip && it.state != State::Closed);
+        Ok(if record.is_none_or(&mut each) {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        })
+    };
+    read(Filter::All, each).map(drop)
+}
+
+/// Deletes the entries that have one of these `addresses`, before or after their translation.
+pub(crate) fn delete_all(wanted: &BTreeSet<IpAddr>) -> io::Result<()> {
+    if conntrack_usage().is_none_or(|(entries, _)| entries == 0) {
+        return Ok(());
+    }
+    let writer = Socket::new(NETLINK_NETFILTER)?;
+    let each = |entry: &[u8]| {
+        let tuples = [number::ORIGINAL, number::REPLY].into_iter();
+        let mut ends = tuples.filter_map(|kind| addresses(attribute(entry, kind)?)).flatten();
+        if ends.any(|end| wanted.contains(&end)) {
+            delete(&writer, entry)?;
+        }
+        Ok(ControlFlow::Continue(()))
+    };
+    dump(&Socket::new(NETLINK_NETFILTER)?, number::GET, &[], each).map(drop)
+}
+
+/// The whole `entry` includes its zone and its id, which a newer flow does not match.
+pub(crate) fn delete(writer: &Socket, entry: &[u8]) -> io::Result<()> {
+    let ends = attribute(entry, number::ORIGINAL).and_then(addresses);
+    // Without a tuple, the kernel would delete every entry.
+    let [source, _] = ends.ok_or_else(|| io::Error::other("a conntrack entry has no addresses"))?;
+    let mut request = Vec::new();
+    raw::emit(number::DELETE, NLM_F_ACK, header(source), entry, &mut request);
+    match exchange(writer, &request, |_| Ok(ControlFlow::Continue(()))) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result.map(drop),
+    }
+}
+
+/// The netfilter header of a request for an entry of this address's family.
+pub(crate) fn header(address: IpAddr) -> [u8; 4] {
+    let family = if address.is_ipv4() { libc::NFPROTO_IPV4 } else { libc::NFPROTO_IPV6 };
+    [family as u8, 0, 0, 0]
+}
+
+/// Passes each message's attributes to `each`. Returns whether the dump has ended. If it has not, the
+/// socket can't be used again.
+pub(crate) fn dump(
+    socket: &Socket,
+    kind: libc::c_int,
+    filter: &[u8],
+    each: impl FnMut(&[u8]) -> io::Result<ControlFlow<()>>,
+) -> io::Result<bool> {
+    let mut request = Vec::new();
+    raw::emit(kind, NLM_F_DUMP, [0; 4], filter, &mut request);
+    exchange(socket, &request, each)
+}
+
+fn exchange(
+    socket: &Socket,
+    request: &[u8],
+    mut each: impl FnMut(&[u8]) -> io::Result<ControlFlow<()>>,
+) -> io::Result<bool> {
+    socket.send(request, 0)?;
+    let mut datagram = Vec::with_capacity(raw::DATAGRAM_MAX);
+    loop {
+        datagram.clear();
+        socket.recv(&mut datagram, 0)?;
+        for reply in raw::replies(&datagram) {
+            match reply {
+                Reply::End(result) => return result.map(|()| true),
+                Reply::Object { attributes, .. } if each(attributes)?.is_break() => {
+                    return Ok(false);
+                }
+                Reply::Object { .. } => {}
+            }
+        }
+    }
 }

@@ -3,14 +3,14 @@
 //! While IPVS keeps conntrack entries, it drops a repeated SYN that finds such an entry, and moves only
 //! the next repeat to another server. That would cost the client 7 s in place of 3 s.
 
-use leasehold_dataplane_core::service::{Key, Table};
+use leasehold_dataplane_core::service::{Key, Service, Table};
 use leasehold_model::Protocol;
 
-use crate::connections::conntrack::Conntrack;
+use crate::connections::stale_flows::StaleFlows;
 
 #[derive(Debug, Default)]
 pub struct SwallowedSyns {
-    conntrack: Option<Conntrack>,
+    search: Option<StaleFlows>,
     /// The TCP services that have a quiescent server.
     watched: Table,
 }
@@ -21,19 +21,20 @@ impl SwallowedSyns {
         let mut watched = Table::new();
         for (key, service) in table.iter().filter(|(_, service)| !service.quiescent.is_empty()) {
             if matches!(key, Key::Address { protocol: Protocol::Tcp, .. }) {
-                // Ending connections is left to IPVS.
-                watched.entry(*key).or_insert_with(|| service.clone()).stand_by();
+                // Ending connections is left to IPVS, so only unanswered entries are read.
+                let service = Service { keeps_connections: true, ..service.clone() };
+                watched.entry(*key).or_insert(service).stand_by();
             }
         }
         if watched.is_empty() {
             *self = Self::default();
         } else if watched != self.watched {
             let spawn = || {
-                let spawned = Conntrack::spawn();
+                let spawned = StaleFlows::spawn();
                 spawned.inspect_err(|error| tracing::debug!(%error, "cannot search conntrack")).ok()
             };
-            self.conntrack = self.conntrack.take().or_else(spawn);
-            self.conntrack.iter().for_each(|conntrack| conntrack.handle_table(watched.clone()));
+            self.search = self.search.take().or_else(spawn);
+            self.search.iter().for_each(|search| search.handle_table(watched.clone()));
             self.watched = watched;
         }
     }

@@ -1,18 +1,15 @@
-//! Reads the balanced connections from the table of IPVS or conntrack. All calls block.
+//! Reads the table of IPVS or conntrack, for what has no records. All calls block.
 
-use std::collections::BTreeSet;
 use std::io;
-use std::net::IpAddr;
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use leasehold_dataplane_core::handshakes::StuckHandshake;
-use leasehold_dataplane_core::service::{Flow, FlowState, IPVS_ENTRIES_READ_MAX};
-use leasehold_dataplane_core::tickle::ClientConnection;
+use leasehold_dataplane_core::service::{Flow, FlowState};
 use leasehold_ipvs::{Client, Connection, Kind, TcpState, connections};
 use leasehold_model::{Dataplane, Protocol};
 
-use crate::connections::conntrack;
+use crate::connections::conntrack::{self, Filter};
 use crate::host::ipvs_module;
 
 /// IPVS keeps an entry for 60 s after a SYN, so such an entry has had no packet for 2 s.
@@ -50,15 +47,6 @@ pub fn stuck_handshakes() -> Vec<StuckHandshake> {
     stuck.collect()
 }
 
-/// Why the clients of the VIPs were not listed.
-#[derive(Debug, thiserror::Error)]
-pub enum ListError {
-    #[error("the table of IPVS has more than {IPVS_ENTRIES_READ_MAX} entries")]
-    TooLarge,
-    #[error("the table of connections can't be read: {0}")]
-    Unreadable(#[from] io::Error),
-}
-
 /// Where the kernel keeps the balanced connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectionTable {
@@ -77,38 +65,6 @@ impl ConnectionTable {
         }
     }
 
-    /// At most `limit` of the open TCP connections that are balanced from `vips`.
-    ///
-    /// # Errors
-    /// If the table is too large, or can't be read `within` that time.
-    pub fn clients(
-        self,
-        vips: &BTreeSet<IpAddr>,
-        limit: usize,
-        within: Duration,
-    ) -> Result<Vec<ClientConnection>, ListError> {
-        let is_too_large = |entries| self == Self::Ipvs && entries > IPVS_ENTRIES_READ_MAX;
-        if self == Self::Ipvs && ipvs_occupancy().is_some_and(|table| is_too_large(table.entries)) {
-            return Err(ListError::TooLarge);
-        }
-        // The occupancy leaves out the entries of removed services.
-        let mut entries = 0;
-        let mut clients = Vec::new();
-        self.read(within, |flow| {
-            entries += 1;
-            // Conntrack also has the connections that end on this host.
-            let is_balanced = self == Self::Ipvs || flow.translated != flow.destination;
-            if is_balanced && flow.is_open_connection() && vips.contains(&flow.destination.ip()) {
-                clients.push(ClientConnection::new(flow.destination, flow.client));
-            }
-            if clients.len() >= limit || is_too_large(entries) {
-                return ControlFlow::Break(());
-            }
-            ControlFlow::Continue(())
-        })?;
-        if is_too_large(entries) { Err(ListError::TooLarge) } else { Ok(clients) }
-    }
-
     /// Passes each flow to `each`, until that breaks off.
     ///
     /// # Errors
@@ -119,7 +75,7 @@ impl ConnectionTable {
         mut each: impl FnMut(Flow) -> ControlFlow<()>,
     ) -> io::Result<()> {
         let begun = Instant::now();
-        let each = |flow| {
+        let mut each = |flow| {
             if begun.elapsed() > within {
                 return Err(io::ErrorKind::TimedOut.into());
             }
@@ -127,7 +83,9 @@ impl ConnectionTable {
         };
         match self {
             Self::Ipvs => read_ipvs(each),
-            Self::Conntrack => conntrack::read(each),
+            Self::Conntrack => {
+                conntrack::read(Filter::All, |entry, _| each(entry.flow())).map(drop)
+            }
         }
     }
 }

@@ -8,7 +8,7 @@ pub use leasehold_dataplane_core::tickle::{ClientConnection, decode, encode};
 use socket2::{Domain, Protocol, Socket, Type};
 
 use crate::connections::local::Lookup;
-use crate::host::sysctl::conntrack_usage;
+use crate::host::sysctl::tracks_connections;
 
 /// Tickles those of one VIP's `connections` that this host does not have. `interface` has the VIP.
 ///
@@ -52,8 +52,4 @@ fn open(vip: SocketAddr, interface: &str) -> io::Result<Socket> {
         socket.bind(&vip.into())?;
     }
     Ok(socket)
-}
-
-fn tracks_connections() -> bool {
-    conntrack_usage().is_some_and(|(entries, _)| entries > 0)
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::fs::File;
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt;
 use std::sync::{LazyLock, Mutex, PoisonError};
@@ -11,17 +11,16 @@ use std::time::Duration;
 
 use leasehold_dataplane_core::capacity::{PortsInUse, SOURCE_PORTS, Scan, Usage};
 use leasehold_model::BootNanos;
-use netlink_packet_core::NLM_F_DUMP;
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use nix::time::{ClockId, clock_gettime};
 
+use crate::connections::conntrack::{Entry, dump, number};
 use crate::fence::boot_now;
 use crate::host::sysctl::conntrack_path;
-use crate::netlink::raw::{self, Reply, attribute};
+use crate::netlink::raw::attribute;
 
-/// `IPCTNL_MSG_CT_GET` and `IPCTNL_MSG_CT_GET_STATS_CPU`.
-const GET_ENTRIES: libc::c_int = 0x101;
+/// `IPCTNL_MSG_CT_GET_STATS_CPU`.
 const GET_COUNTERS: libc::c_int = 0x104;
 /// `CTA_STATS_INSERT_FAILED`, `CTA_STATS_DROP` and `CTA_STATS_EARLY_DROP`.
 const DROP_COUNTERS: [u16; 3] = [9, 10, 11];
@@ -82,9 +81,9 @@ fn read_drops(kept: &mut Option<Socket>) -> Option<u64> {
         let counters =
             DROP_COUNTERS.iter().filter_map(|kind| attribute(of_cpu, *kind)?.first_chunk());
         total += counters.map(|bytes| u64::from(u32::from_be_bytes(*bytes))).sum::<u64>();
-        ControlFlow::Continue(())
+        Ok(ControlFlow::Continue(()))
     };
-    dump(&socket, GET_COUNTERS, add).ok()?;
+    dump(&socket, GET_COUNTERS, &[], add).ok()?;
     *kept = Some(socket);
     Some(total)
 }
@@ -109,12 +108,15 @@ pub fn scan_ports(servers: &BTreeSet<IpAddr>, most: u64) -> io::Result<Scan> {
     let begun = cpu_time();
     let mut counts = HashMap::<_, u64>::new();
     let mut seen = 0;
-    let is_whole = dump(&Socket::new(NETLINK_NETFILTER)?, GET_ENTRIES, |entry| {
-        if let Some(pair) = translation(entry).filter(|(.., to)| servers.contains(&to.ip())) {
-            *counts.entry(pair).or_default() += 1;
+    let is_whole = dump(&Socket::new(NETLINK_NETFILTER)?, number::GET, &[], |entry| {
+        if let Some(Entry { protocol, client, real, source, .. }) = Entry::parse(entry)
+            && source.ip() != client.ip()
+            && servers.contains(&real.ip())
+        {
+            *counts.entry((protocol as u8, source.ip(), real)).or_default() += 1;
         }
         seen += 1;
-        if seen < most { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        Ok(if seen < most { ControlFlow::Continue(()) } else { ControlFlow::Break(()) })
     })?;
     let total = if is_whole { seen } else { conntrack().entries };
     let mut ports = PortsInUse::new();
@@ -125,53 +127,6 @@ pub fn scan_ports(servers: &BTreeSet<IpAddr>, most: u64) -> io::Result<Scan> {
         }
     }
     Ok(Scan { ports, is_whole, cpu_time: cpu_time().saturating_sub(begun) })
-}
-
-/// The protocol, the new source address and the server of an entry whose source is translated.
-fn translation(entry: &[u8]) -> Option<(u8, IpAddr, SocketAddr)> {
-    // The numbers are those of `ctattr_type`, `ctattr_tuple`, `ctattr_ip` and `ctattr_l4proto`.
-    let original = attribute(entry, 1)?;
-    let reply = attribute(entry, 2)?;
-    let ends = |tuple| {
-        let addresses = attribute(tuple, 1)?;
-        let end = |v4, v6| match attribute(addresses, v4) {
-            Some(bytes) => Some(IpAddr::from(*bytes.first_chunk::<4>()?)),
-            None => Some(IpAddr::from(*attribute(addresses, v6)?.first_chunk::<16>()?)),
-        };
-        Some((end(1, 3)?, end(2, 4)?))
-    };
-    let ((client, _), (server, source)) = (ends(original)?, ends(reply)?);
-    if source == client {
-        return None;
-    }
-    let ports = attribute(reply, 2)?;
-    let port = u16::from_be_bytes(*attribute(ports, 2)?.first_chunk()?);
-    Some((*attribute(ports, 1)?.first()?, source, (server, port).into()))
-}
-
-/// Passes each message's attributes to `each`. Returns whether the dump has ended. If it has not, the
-/// socket can't be used again.
-fn dump(
-    socket: &Socket,
-    kind: libc::c_int,
-    mut each: impl FnMut(&[u8]) -> ControlFlow<()>,
-) -> io::Result<bool> {
-    let mut datagram = Vec::with_capacity(raw::DATAGRAM_MAX);
-    raw::emit(kind, NLM_F_DUMP, [0; 4], &[], &mut datagram);
-    socket.send(&datagram, 0)?;
-    loop {
-        datagram.clear();
-        socket.recv(&mut datagram, 0)?;
-        for reply in raw::replies(&datagram) {
-            match reply {
-                Reply::End(result) => return result.map(|()| true),
-                Reply::Object { attributes, .. } if each(attributes).is_break() => {
-                    return Ok(false);
-                }
-                Reply::Object { .. } => {}
-            }
-        }
-    }
 }
 
 /// The processor time of the calling thread so far, by which scans are paced.

@@ -55,6 +55,12 @@ pub struct Firewall {
 }
 
 impl Firewall {
+    /// A number that differs if the last reading has found the ruleset changed.
+    #[must_use]
+    pub fn generation(&self) -> Option<u32> {
+        self.generation
+    }
+
     /// The chains that drop forwarded packets by policy.
     ///
     /// # Errors

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use netlink_sys::protocols::{NETLINK_NETFILTER, NETLINK_ROUTE};
 use netlink_sys::{Socket, SocketAddr};
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
+
+use crate::sockets::readable;
 
 /// The kernel deletes the IPv4 routes of a link or an address without an event for each.
 const ROUTE_GROUPS: libc::c_int = libc::RTMGRP_LINK
@@ -60,12 +60,7 @@ impl KernelChanges {
     /// # Errors
     /// If the runtime can't watch the socket.
     pub async fn changed(&self) -> io::Result<()> {
-        #[expect(
-            deprecated,
-            reason = "its successor is unsafe; a borrowed descriptor can't change"
-        )]
-        let socket = AsyncFd::with_interest(self.0.as_fd(), Interest::READABLE)?;
-        drop(socket.readable().await?);
+        readable(self.0.as_fd()).await?;
         self.discard_events();
         Ok(())
     }

@@ -146,6 +146,18 @@ fn read_conntrack(name: &str) -> io::Result<u64> {
     fs::read_to_string(conntrack_path(name))?.trim().parse().map_err(io::Error::other)
 }
 
+/// Whether conntrack runs. If it does, it has at least the connections between the members.
+#[must_use]
+pub fn tracks_connections() -> bool {
+    conntrack_usage().is_some_and(|(entries, _)| entries > 0)
+}
+
+/// Whether an operator has switched conntrack's events off.
+#[must_use]
+pub fn lacks_conntrack_events() -> bool {
+    std::fs::read_to_string(conntrack_path("events")).is_ok_and(|value| value.trim() == "0")
+}
+
 pub(crate) fn conntrack_path(name: &str) -> String {
     format!("/proc/sys/net/netfilter/nf_conntrack_{name}")
 }

@@ -1,4 +1,4 @@
-//! Netlink requests to conntrack and nftables.
+//! Netlink requests to nftables, whose replies the library parses.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -31,7 +31,7 @@ pub(crate) fn ask_family(
 
 /// Sends `message`, and passes each reply to `handle` until the kernel is done. If `handle` breaks
 /// off, the socket can't be used again.
-pub(crate) fn request(
+fn request(
     socket: &Socket,
     message: NetfilterMessage,
     flags: u16,

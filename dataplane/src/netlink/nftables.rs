@@ -4,9 +4,7 @@
 
 use std::io;
 
-use netlink_packet_core::{
-    DefaultNla, Emitable, NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP,
-};
+use netlink_packet_core::{NLM_F_ACK, NLM_F_APPEND, NLM_F_CREATE, NLM_F_DUMP};
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use nix::sys::socket::{setsockopt, sockopt};
@@ -31,10 +29,7 @@ impl Message {
     }
 
     pub(crate) fn with(mut self, attribute: u16, value: &[u8]) -> Self {
-        let attribute = DefaultNla::new(attribute, value.to_vec());
-        let start = self.attributes.len();
-        self.attributes.resize(start + attribute.buffer_len(), 0);
-        attribute.emit(&mut self.attributes[start..]);
+        raw::put(&mut self.attributes, attribute, value);
         self
     }
 

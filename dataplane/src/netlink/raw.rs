@@ -12,6 +12,8 @@ const NETFILTER_HEADER: usize = 4;
 /// The kernel makes no longer part of a dump.
 pub(crate) const DATAGRAM_MAX: usize = 32 << 10;
 
+pub(crate) const NESTED: u16 = netlink_packet_core::NLA_F_NESTED;
+
 pub(crate) enum Reply<'a> {
     Object {
         kind: u16,
@@ -38,6 +40,30 @@ pub(crate) fn emit(
     header.emit(&mut bytes[start..]);
     bytes.extend_from_slice(&netfilter_header);
     bytes.extend_from_slice(attributes);
+}
+
+/// Gives the request at the start of `bytes` a sequence number, which its refusal will have too.
+pub(crate) fn set_number(bytes: &mut [u8], number: u32) {
+    NetlinkBuffer::new(bytes).set_sequence_number(number);
+}
+
+/// Appends an attribute to `bytes`.
+pub(crate) fn put(bytes: &mut Vec<u8>, kind: u16, value: &[u8]) {
+    append(bytes, kind, |bytes| bytes.extend_from_slice(value));
+}
+
+/// Appends an attribute with the attributes that `fill` appends.
+pub(crate) fn nest(bytes: &mut Vec<u8>, kind: u16, fill: impl FnOnce(&mut Vec<u8>)) {
+    append(bytes, kind | NESTED, fill);
+}
+
+fn append(bytes: &mut Vec<u8>, kind: u16, fill: impl FnOnce(&mut Vec<u8>)) {
+    let start = bytes.len();
+    bytes.extend([0; 2].into_iter().chain(kind.to_ne_bytes()));
+    fill(bytes);
+    let length = (bytes.len() - start) as u16;
+    bytes[start..start + 2].copy_from_slice(&length.to_ne_bytes());
+    bytes.resize(bytes.len().next_multiple_of(4), 0);
 }
 
 pub(crate) fn replies(mut datagram: &[u8]) -> impl Iterator<Item = Reply<'_>> {

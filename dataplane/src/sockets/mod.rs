@@ -4,4 +4,7 @@
 pub(crate) mod sources;
 
 pub mod control_traffic;
+mod readable;
 pub(crate) mod socket_filter;
+
+pub(crate) use readable::readable;

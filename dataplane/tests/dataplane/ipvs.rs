@@ -10,14 +10,12 @@ use std::time::Duration;
 
 use leasehold_dataplane::balancer::ipvs::{Ipvs, key};
 use leasehold_dataplane::fence::boot_now;
-use leasehold_dataplane::service::{
-    Drains, Key, Server, Service, Settings, Stickiness, Sync, Table,
-};
+use leasehold_dataplane::service::{Drains, Key, Server, Service, Settings, Stickiness, Table};
 use leasehold_dataplane::{Balancer, DesiredServices, Owned, PassResult, ServiceRecord, clear};
 use leasehold_ipvs::{Client, Connection, Kind, SyncSender, Synced};
 use leasehold_lab::vm::with_module;
 use leasehold_lab::{Host, LabError, Lan, Result, until};
-use leasehold_model::{Dataplane, Forward, GroupId, LvsTimeouts, SchedulerFlags, SyncDaemon};
+use leasehold_model::{Dataplane, Forward, GroupId, LvsTimeouts, SchedulerFlags};
 use nix::sched::{CloneFlags, unshare};
 
 /// The PIDs and names of the IPVS sync threads. A restart changes the PID.
@@ -40,19 +38,6 @@ fn with_ipvs(body: impl FnOnce() -> Result<()>) -> Result<()> {
         ip("link set lo up")?;
         body()
     })
-}
-
-fn sync_daemon(interface: &str) -> SyncDaemon {
-    SyncDaemon {
-        interface_at: [].into(),
-        interface: interface.to_owned(),
-        instance: None,
-        id: 5,
-        maxlen: None,
-        port: None,
-        ttl: None,
-        group: None,
-    }
 }
 
 fn ip(arguments: &str) -> Result<()> {
@@ -85,7 +70,7 @@ fn table(names: &[&str]) -> Table {
         servers,
         quiescent: [].into(),
         hides_refusals_at: None,
-        awaits_clients: false,
+        keeps_connections: true,
         is_standby: false,
     };
     names.iter().map(|name| (named(name), service.clone())).collect()
@@ -95,21 +80,19 @@ fn table(names: &[&str]) -> Table {
 struct Pass {
     table: Table,
     owned: BTreeSet<Key>,
-    sync: Option<Sync>,
     timeouts: Option<LvsTimeouts>,
 }
 
 impl Pass {
     fn new(names: &[&str]) -> Pass {
-        Pass { table: table(names), owned: BTreeSet::new(), sync: None, timeouts: None }
+        Pass { table: table(names), owned: BTreeSet::new(), timeouts: None }
     }
 
     fn put(&self, balancer: &mut Balancer) -> Result<PassResult> {
         let desired = DesiredServices {
             table: &self.table,
             owned: &self.owned,
-            sync: self.sync.as_ref(),
-            end_sync: false,
+            flows: None,
             timeouts: self.timeouts,
             drain_for: Duration::ZERO,
         };
@@ -167,11 +150,12 @@ fn an_nft_that_fails_does_not_stop_ipvs() -> Result<()> {
         }
         let pass = Pass::new(&["-t 10.0.0.1:80"]);
         let owned: BTreeSet<Key> = pass.table.keys().copied().collect();
-        let mut balancer = Balancer::open_alone(Dataplane::Ipvs, &owned, false).map_err(any)?;
-        assert_eq!(pass.put(&mut balancer)?.failures.len(), 0);
         let folder = tempfile::tempdir().map_err(any)?;
         let path = folder.path().join("services");
-        ServiceRecord::open(&path).and_then(|mut record| record.write(owned)).map_err(any)?;
+        let mut record = ServiceRecord::open(&path).map_err(any)?;
+        record.write(owned).map_err(any)?;
+        let mut balancer = Balancer::open_alone(Dataplane::Ipvs, &mut record).map_err(any)?;
+        assert_eq!(pass.put(&mut balancer)?.failures.len(), 0);
         clear(&path).map_err(any)?;
         assert_eq!(listed()?.len(), 0);
         assert_eq!(ServiceRecord::open(&path).map_err(any)?.keys().len(), 0);
@@ -180,26 +164,18 @@ fn an_nft_that_fails_does_not_stop_ipvs() -> Result<()> {
 }
 
 #[test]
-fn a_length_that_the_kernel_changes_restarts_no_sync_thread() -> Result<()> {
+fn our_sync_daemon_keeps_running_and_gives_way_to_a_setting_that_prevents_it() -> Result<()> {
     with_ipvs(|| {
-        let mut balancer = Balancer::open(Dataplane::Ipvs).map_err(any)?;
-        ip("link add sync0 type veth peer name sync1")?;
-        ip("link set sync0 up")?;
-        ip("link set sync1 up")?;
-        ip("addr add 10.7.0.1/24 dev sync0")?;
-        ip("addr add fd07::1/64 dev sync0 nodad")?;
-        for (length, group) in [(1, None), (u16::MAX, None), (u16::MAX, Some("ff02::81"))] {
-            let group = group.map(|group| group.parse().expect("an address"));
-            let daemon = SyncDaemon { maxlen: Some(length), group, ..sync_daemon("sync0") };
-            let mut pass = Pass::new(&["-t 10.0.0.1:80"]);
-            pass.sync = Some(Sync { daemon, master: true, serves: true });
-            assert_eq!(pass.put(&mut balancer)?.sync_error, None);
-            let threads = sync_threads();
-            assert_eq!(threads.len(), 2, "{threads:?}");
-            assert_eq!(pass.put(&mut balancer)?.sync_error, None);
-            let is = Ipvs::open().map_err(any)?.client().sync_daemons().map_err(any)?;
-            assert_eq!(sync_threads(), threads, "{length} {group:?}: {is:?}");
-        }
+        let folder = tempfile::tempdir().map_err(any)?;
+        let mut record = ServiceRecord::open(&folder.path().join("services")).map_err(any)?;
+        let mut ipvs = Ipvs::open().map_err(any)?;
+        let source = ipvs.run_sync(&mut record).map_err(any)?;
+        let threads = sync_threads();
+        assert_eq!(threads.len(), 1, "{threads:?}");
+        assert_eq!((ipvs.run_sync(&mut record), sync_threads()), (Ok(source), threads));
+        std::fs::write("/proc/sys/net/ipv4/vs/backup_only", "1").map_err(any)?;
+        let problem = ipvs.run_sync(&mut record).expect_err("a backup daemon would stop IPVS");
+        assert_eq!((&*problem.reason, sync_threads()), ("net.ipv4.vs.backup_only is 1", vec![]));
         Ok(())
     })
 }
@@ -239,19 +215,15 @@ fn messages(balancer: &mut Balancer) -> u64 {
 fn a_dead_daemons_recorded_services_and_sync_daemon_are_cleared() -> Result<()> {
     with_ipvs(|| {
         let mut balancer = Balancer::open(Dataplane::Ipvs).map_err(any)?;
-        let mut pass = Pass::new(&["-t 10.0.0.1:80", "-f 9"]);
-        pass.sync = Some(Sync { daemon: sync_daemon("lo"), master: true, serves: true });
-        assert_eq!(pass.put(&mut balancer)?.sync_error, None);
+        Pass::new(&["-t 10.0.0.1:80", "-f 9"]).put(&mut balancer)?;
         let folder = tempfile::tempdir().map_err(any)?;
         let path = folder.path().join("services");
         let mut record = ServiceRecord::open(&path).map_err(any)?;
+        Ipvs::open().map_err(any)?.run_sync(&mut record).map_err(any)?;
         record.write([named("-t 10.0.0.1:80"), named("-f 8")].into()).map_err(any)?;
+        assert_eq!(sync_threads().len(), 1);
         clear(&path).map_err(any)?;
         assert_eq!(listed()?, BTreeSet::from([named("-f 9")]), "nobody noted this one");
-        assert_eq!(sync_threads().len(), 2, "nobody noted these");
-        let mut record = ServiceRecord::open(&path).map_err(any)?;
-        record.note(Owned::SyncDaemon, true).map_err(any)?;
-        clear(&path).map_err(any)?;
         assert_eq!(sync_threads(), Vec::<String>::new());
         assert!(!ServiceRecord::open(&path).map_err(any)?.has(Owned::SyncDaemon));
         Ok(())
@@ -318,22 +290,6 @@ fn a_client_with_persistence_leaves_a_real_server_of_weight_0() -> Result<()> {
     })
 }
 
-#[test]
-fn with_backup_only_a_director_listens_only_while_it_serves_nothing() -> Result<()> {
-    with_ipvs(|| {
-        let mut balancer = Balancer::open(Dataplane::Ipvs).map_err(any)?;
-        let mut pass = Pass::new(&["-t 10.0.0.1:80"]);
-        for (only, serves, daemons) in [("0", true, 2), ("1", true, 1), ("1", false, 2)] {
-            std::fs::write("/proc/sys/net/ipv4/vs/backup_only", only).map_err(any)?;
-            pass.sync = Some(Sync { daemon: sync_daemon("lo"), master: true, serves });
-            pass.put(&mut balancer)?;
-            let running = Client::open().and_then(|mut ipvs| ipvs.sync_daemons()).map_err(any)?;
-            assert_eq!(running.len(), daemons, "backup_only {only}, serves {serves}");
-        }
-        Ok(())
-    })
-}
-
 /// Starts the backup daemon on `host`. Adds one service for an address, and one for firewall mark
 /// 7.
 fn listen(host: &Host) -> Result<leasehold_ipvs::SyncDaemon> {
@@ -345,7 +301,7 @@ fn listen(host: &Host) -> Result<leasehold_ipvs::SyncDaemon> {
 }
 
 #[test]
-fn a_backup_daemon_accepts_handed_over_connections() -> Result<()> {
+fn a_backup_daemon_accepts_written_connections() -> Result<()> {
     with_module("ip_vs", || {
         let lan = Lan::new("sync", "10.1.0.0/24", None)?;
         let (sender, receiver) = (Host::new("sender")?, Host::new("receiver")?);

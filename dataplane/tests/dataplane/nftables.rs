@@ -10,10 +10,11 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use leasehold_dataplane::balancer::tables::WholeTable;
+use leasehold_dataplane::connection::{Held, Kind, Target, hold_table};
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::service::{
-    Contents, Drains, Health, PacketRules, Ruleset, Table, closed_table, desired, refusal_table,
-    reload_table, timeout_table,
+    Contents, Drains, Health, PacketRules, Ruleset, Table, backup_table, closed_table, desired,
+    event_table, refusal_table, reload_table, timeout_table,
 };
 use leasehold_dataplane::{Balancer, DesiredServices, Failures};
 use leasehold_lab::{Host, Lan, until};
@@ -82,13 +83,23 @@ fn ruleset(name: &str, table: &Table) -> String {
 #[test]
 fn the_kernel_accepts_every_form_of_the_ruleset_and_its_saved_listing() {
     unshare(CloneFlags::CLONE_NEWNET).expect("root");
-    let mut table = table(all());
+    let table = table(all());
     assert_eq!(table.len(), all().len());
-    table.values_mut().for_each(|service| service.awaits_clients = true);
     let ports = Vec::from_iter(table.iter().filter_map(|(key, service)| service.ports(*key)));
     let marked = Service::Fwmark(Fwmark { mark: 7, family: Family::Inet });
     let servers = all().into_iter().chain([VirtualServer { service: marked, ..all().remove(0) }]);
-    let config = Config { virtual_servers: servers.collect(), ..Config::default() };
+    let every_other =
+        |(server, nth): (_, u8)| VirtualServer { keep_connections: nth % 2 == 0, ..server };
+    let config = Config {
+        virtual_servers: servers.zip(0..).map(every_other).collect(),
+        ..Config::default()
+    };
+    let held = [("10.0.0.1:80", "10.1.0.1:80"), ("[fd00::1]:80", "[fd00::7]:80")].map(|ends| {
+        let [vip, real] = [ends.0, ends.1].map(|at| at.parse::<SocketAddr>().expect("an address"));
+        [(Kind::Tcp, true), (Kind::Tcp, false), (Kind::Udp, false)].map(|(kind, admits_clients)| {
+            Held { target: Target { real, vip, kind, source: Some(vip.ip()) }, admits_clients }
+        })
+    });
     let hidden = ["10.0.0.1:80", "[fd00::1]:80"].map(|at| at.parse().expect("an address"));
     for (name, contents) in [
         ("balancer", Ruleset::of(&table).contents()),
@@ -96,6 +107,10 @@ fn the_kernel_accepts_every_form_of_the_ruleset_and_its_saved_listing() {
         ("closed", closed_table(&ports)),
         ("refusals", refusal_table(&hidden.into())),
         ("timeouts", timeout_table(&config)),
+        ("events", event_table(&config)),
+        ("backup", backup_table("224.0.0.81:857".parse().expect("an address"), 0)),
+        ("held", hold_table(held.as_flattened(), false)),
+        ("held-ipvs", hold_table(held.as_flattened(), true)),
     ] {
         load(&contents.script(name));
     }
@@ -173,8 +188,7 @@ fn put(balancer: &mut Balancer, table: &Table) -> Failures {
     let services = DesiredServices {
         table,
         owned: &owned,
-        sync: None,
-        end_sync: false,
+        flows: None,
         timeouts: None,
         drain_for: Duration::ZERO,
     };
@@ -363,7 +377,9 @@ fn a_udp_flow_leaves_a_dead_real_server_but_not_a_drained_server() {
             (0..100).any(|_| client.send_to(b"x", &vip).is_ok() && socket.recv(&mut [0]).is_ok())
         };
         let mut serve = |real: &[(&str, u16)]| {
-            put(&mut balancer, &table(vec![server(&vip, Protocol::Udp, real)]))
+            let server =
+                VirtualServer { keep_connections: false, ..server(&vip, Protocol::Udp, real) };
+            put(&mut balancer, &table(vec![server]))
         };
         serve(&[]);
         assert!(arrives_at(&vip));

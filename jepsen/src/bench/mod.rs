@@ -1,8 +1,6 @@
 //! Reproducible benchmarks. Where a comparison makes sense, keepalived is measured in the same run.
 
 pub mod adverts;
-pub mod balanced_clients;
-pub mod balancing;
 pub mod checks;
 pub mod command;
 pub mod connections;
@@ -19,6 +17,7 @@ mod lateness;
 mod lease_thread;
 pub mod load;
 pub mod migration;
+pub mod open_connections;
 pub mod overload;
 pub mod pair;
 pub mod quorum;
@@ -40,14 +39,6 @@ use leasehold_lab::vm::{Job, Kernel, has_module, inside};
 use leasehold_lab::{Host, Process, Program, Result, nanos, now_ns, until};
 
 use crate::workload::pool::failed;
-
-/// Where connections end: on the holder, or on real servers behind one of the dataplanes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub enum Rows {
-    Local,
-    Nftables,
-    Ipvs,
-}
 
 /// Whether this kernel has IPVS, or no other kernel is left to try.
 fn has_ipvs() -> bool {

@@ -22,6 +22,7 @@ mod one_history;
 mod quorum;
 mod real_servers;
 mod recorded_outages;
+mod streams;
 mod summary;
 mod versions;
 mod way_out;
@@ -97,7 +98,7 @@ pub struct Checker {
 }
 
 /// Every checker.
-pub const CHECKERS: [Checker; 14] = [
+pub const CHECKERS: [Checker; 15] = [
     Checker {
         name: "one-answerer",
         guarantee: "two directors never reply for one VIP at the same time",
@@ -139,6 +140,12 @@ pub const CHECKERS: [Checker; 14] = [
         name: "real-servers",
         guarantee: "a failed real server costs no request, and only a dead one's connections end",
         judge: real_servers::judge,
+        sees_losers: true,
+    },
+    Checker {
+        name: "streams",
+        guarantee: "balanced connections outlive their director, and no byte is wrong",
+        judge: streams::judge,
         sees_losers: true,
     },
     Checker {

@@ -19,6 +19,7 @@ mod observations;
 mod real_servers;
 mod recorder;
 mod setup;
+mod streams;
 #[cfg(test)]
 mod tests;
 mod way_out;
@@ -39,6 +40,7 @@ pub use setup::{
     Config, Director, FenceEntry, Final, Kernel, Limits, Member, Planned, Precision,
     RecordedOutage, Setup,
 };
+pub use streams::{StreamCase, StreamTrial};
 pub use way_out::{Remedy, WayOut};
 
 /// Nanoseconds of CLOCK_BOOTTIME, as returned by `leasehold_lab::now_ns`.

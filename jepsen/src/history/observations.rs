@@ -8,7 +8,7 @@ use leasehold_lab::{Carried, Frame, Observation};
 use serde::{Deserialize, Serialize};
 
 use super::setup::mac_text;
-use super::{LineError, Nanos, RealServerTrial, WayOut};
+use super::{LineError, Nanos, RealServerTrial, StreamTrial, WayOut};
 
 /// The maximum number of timestamps in one line of the file.
 const INSTANTS_PER_LINE: usize = 256;
@@ -26,6 +26,7 @@ pub struct Observations {
     pub states: Vec<StateReport>,
     pub ways_out: Vec<WayOut>,
     pub real_servers: Vec<RealServerTrial>,
+    pub streams: Vec<StreamTrial>,
 }
 
 /// A member's applied state, as its status shows it.
@@ -115,6 +116,9 @@ impl Observations {
         for trial in &self.real_servers {
             push(&mut out, &Line::RealServer(trial.clone()));
         }
+        for trial in &self.streams {
+            push(&mut out, &Line::Streams(trial.clone()));
+        }
         out
     }
 
@@ -171,6 +175,7 @@ impl Observations {
             Line::State(state) => self.states.push(state),
             Line::WayOut(way_out) => self.ways_out.push(way_out),
             Line::RealServer(trial) => self.real_servers.push(trial),
+            Line::Streams(trial) => self.streams.push(trial),
             Line::Report(report) => self.reports.push(report),
         }
     }
@@ -239,6 +244,7 @@ enum Line {
     State(StateReport),
     WayOut(WayOut),
     RealServer(RealServerTrial),
+    Streams(StreamTrial),
 }
 
 #[derive(Serialize, Deserialize)]

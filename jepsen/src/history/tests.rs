@@ -181,6 +181,7 @@ fn observations_round_trip() {
     let all = Observations {
         ways_out: vec![WayOut::default()],
         real_servers: vec![RealServerTrial::default()],
+        streams: vec![StreamTrial::default()],
         neighbours: BTreeMap::from([("client".to_owned(), seen.clone())]),
         echoes: BTreeMap::from([("client".to_owned(), Observation { frames_lost: 0, ..seen })]),
         reports: vec![report],

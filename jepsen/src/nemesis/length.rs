@@ -90,7 +90,8 @@ impl Kind {
             | Kind::MarginDeadService
             | Kind::MarginClosedPort
             | Kind::MarginFailsTwice
-            | Kind::RealServers => (ttl, ttl * 2),
+            | Kind::RealServers
+            | Kind::Streams => (ttl, ttl * 2),
             Kind::Pause => (seconds(2), seconds(4)),
             Kind::RollingRestart => (seconds(8), seconds(15)),
             Kind::ClockJump => (ttl / 2, ttl * 3),

@@ -27,6 +27,7 @@ mod program_ahead;
 mod real_servers;
 mod schedule;
 mod single_path;
+mod streams;
 mod way_out;
 mod world;
 
@@ -134,6 +135,7 @@ pub enum Kind {
     ArmedArbiter,
     ArmedApart,
     RealServers,
+    Streams,
 }
 
 impl Kind {
@@ -156,7 +158,7 @@ impl Kind {
     #[must_use]
     pub fn for_members(members: usize, has_arbiter: bool) -> Vec<Kind> {
         let mut left_out = if members == 2 {
-            vec![Kind::PartitionBridge, Kind::OffInTurn]
+            vec![Kind::PartitionBridge, Kind::OffInTurn, Kind::Streams]
         } else {
             Kind::OF_A_PAIR.to_vec()
         };
@@ -192,7 +194,7 @@ impl Kind {
     /// - Frames that pass through a relay bypass other partitions.
     /// - An address moves between groups in time only if the cluster is healthy.
     /// - The outage under a firewall or in a pair is judged only while no other fault could explain it.
-    /// - A fault of a director may break any balanced connection.
+    /// - Several faults at once may break any balanced connection.
     #[must_use]
     pub fn is_exclusive(self) -> bool {
         match self {
@@ -232,7 +234,8 @@ impl Kind {
             | Kind::ArmedFreeze
             | Kind::ArmedArbiter
             | Kind::ArmedApart
-            | Kind::RealServers => true,
+            | Kind::RealServers
+            | Kind::Streams => true,
             Kind::KillDaemon
             | Kind::KillGuard
             | Kind::KillBoth
@@ -362,6 +365,7 @@ impl Kind {
             Kind::ArmedArbiter => pair::armed(arbiter::any(random, site)),
             Kind::ArmedApart => arbiter::all_apart(),
             Kind::RealServers => real_servers::fail(random),
+            Kind::Streams => streams::fail(random),
         }
     }
 }

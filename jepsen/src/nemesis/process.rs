@@ -77,6 +77,10 @@ pub(super) fn stop(part: Part, random: &mut Random, site: &ClusterShape) -> Box<
     Box::new(Stop { part, targets, stopped: Vec::new() })
 }
 
+pub(super) fn stop_both(target: Target) -> Box<dyn Injector> {
+    Box::new(Stop { part: Part::Both, targets: Targets::One(target), stopped: Vec::new() })
+}
+
 /// Freezes every member, like a hypervisor that pauses all its virtual machines.
 pub(super) fn stop_all() -> Box<dyn Injector> {
     Box::new(Stop { part: Part::Both, targets: Targets::Everyone, stopped: Vec::new() })

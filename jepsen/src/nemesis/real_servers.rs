@@ -17,7 +17,7 @@ use crate::workload::pool::{Check, Pool, Replies, Schedule};
 /// The first instance's address on the real servers' network.
 pub(crate) const GATEWAY: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 9, 0, 254));
 
-const SETTLES_WITHIN: Duration = Duration::from_secs(30);
+pub(super) const SETTLES_WITHIN: Duration = Duration::from_secs(30);
 
 pub(super) fn fail(random: &mut Random) -> Box<dyn Injector> {
     let seed = random.below(1 << 30) as u64;
@@ -83,7 +83,7 @@ impl RealServers {
     }
 }
 
-fn edit(editor: &Editor, change: impl Fn(Document) -> Document) -> Result<()> {
+pub(super) fn edit(editor: &Editor, change: impl Fn(Document) -> Document) -> Result<()> {
     editor.on_any("a change of the virtual servers", |director| {
         let (current, document) = editor.read(director, None)?;
         let document = change(document).with_value(editor.clients.values.fresh());

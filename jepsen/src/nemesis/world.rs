@@ -13,7 +13,7 @@ use leasehold_random::Random;
 use serde_json::Value;
 
 use super::ClusterShape;
-use crate::history::{RealServerTrial, Recorder, WayOut};
+use crate::history::{RealServerTrial, Recorder, StreamTrial, WayOut};
 use crate::workload::document::{Change, ChangeQueue};
 use crate::workload::pool::Pool;
 use crate::workload::register::Shared;
@@ -88,6 +88,9 @@ pub struct World {
     /// The real servers that fail. They are made at their first use.
     pub(super) pool: Option<Pool>,
     pub real_servers: Vec<RealServerTrial>,
+    /// The real servers of the checked streams. They are made at their first use.
+    pub(super) stream_hosts: Vec<Host>,
+    pub streams: Vec<StreamTrial>,
     /// The stopped processes, once for each fault that keeps them stopped.
     pub(super) stopped: Vec<i32>,
     /// Whether a reload or a change that needs confirming is under way.
@@ -126,6 +129,8 @@ impl World {
             ways_out: Vec::new(),
             pool: None,
             real_servers: Vec::new(),
+            stream_hosts: Vec::new(),
+            streams: Vec::new(),
             stopped: Vec::new(),
             is_editing: false,
             is_arbiter_faulty: false,

@@ -194,6 +194,7 @@ pub(super) fn judge(
         states: seen.states,
         ways_out: seen.ways_out,
         real_servers: seen.real_servers,
+        streams: seen.streams,
         ..Observations::default()
     };
     let mut run = Run { setup: testbed.setup.clone(), history, observations, end };

@@ -15,7 +15,7 @@ use tokio::runtime::Runtime;
 use super::{Report, Settings, end, grant_log};
 use crate::history::{
     Director, LeaseReport, Limits, Observations, RealServerTrial, Recorder, Setup, StateReport,
-    Version, WayOut,
+    StreamTrial, Version, WayOut,
 };
 use crate::nemesis::{
     Active, ClusterShape, GATEWAY, Kind, LINK_FRAMES, Subject, World, firewall_outage_max,
@@ -124,6 +124,7 @@ pub(super) struct Collected {
     pub(super) states: Vec<StateReport>,
     pub(super) ways_out: Vec<WayOut>,
     pub(super) real_servers: Vec<RealServerTrial>,
+    pub(super) streams: Vec<StreamTrial>,
     pub(super) failures: Vec<LabError>,
 }
 
@@ -289,7 +290,8 @@ impl Testbed {
         };
         let ways_out = std::mem::take(&mut world.ways_out);
         let real_servers = std::mem::take(&mut world.real_servers);
-        Collected { observation, reports, states, ways_out, real_servers, failures }
+        let streams = std::mem::take(&mut world.streams);
+        Collected { observation, reports, states, ways_out, real_servers, streams, failures }
     }
 
     /// The wandering VIP, which is the last in `vips`.

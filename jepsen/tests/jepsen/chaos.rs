@@ -86,6 +86,12 @@ fn failing_real_servers_cost_no_request_and_leave_no_client_hanging() {
 }
 
 #[test]
+fn checked_streams_outlive_their_directors() {
+    let report = assert_passes(&settings(3, &[Kind::Streams]));
+    assert_valid(&report, &["streams"]);
+}
+
+#[test]
 fn reloads_pauses_and_rollbacks_lose_nothing_when_the_leader_dies() {
     let kinds = [Kind::Reload, Kind::Confirmed, Kind::Unconfirmed, Kind::Pause];
     // With this seed, both changes lose their leader, and no two acts overlap.

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{bail, ensure};
 use leasehold_daemon::support::out;
 use leasehold_node_core::observability::status::Status;
+use leasehold_node_core::placement::timers::COPIED_FOR_FAILBACK_WITHIN;
 use leasehold_node_core::quorum::ok_to_stop::Objection;
 use serde_json::json;
 
@@ -20,16 +21,22 @@ const SETTLES_WITHIN: Duration = Duration::from_secs(3);
 pub(crate) fn ok_to_stop(target: &Target, args: OkToStop) -> anyhow::Result<()> {
     let OkToStop { mut node, wait, timeout, output } = args;
     let until = Instant::now() + if wait { timeout } else { SETTLES_WITHIN };
+    let mut copied_by = None;
     let (objections, warnings) = loop {
+        let mut lacks_copy = false;
         let (objections, warnings) = match show::fetch(target) {
             Ok(status) => {
                 let node = node.get_or_insert_with(|| status.own_name().to_owned());
+                lacks_copy = wait && status.missing_copy(node).is_some();
                 (judge(&status, node)?, status.warnings_for_stop(node))
             }
             Err(error) => (vec![Objection::firm(format!("{error:#}"))], Vec::new()),
         };
         let may_end = wait || objections.iter().any(|objection| objection.is_transient);
-        if objections.is_empty() || !may_end || Instant::now() >= until {
+        let awaits_copy = lacks_copy
+            && Instant::now()
+                < *copied_by.get_or_insert_with(|| Instant::now() + COPIED_FOR_FAILBACK_WITHIN);
+        if (objections.is_empty() && !awaits_copy) || !may_end || Instant::now() >= until {
             break (objections, warnings);
         }
         std::thread::sleep(POLL_INTERVAL);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use leasehold_daemon::support::utc::utc;
-use leasehold_model::{Code, Severity};
+use leasehold_model::{Code, CopyState, Severity};
 use leasehold_node_core::observability::events::{describe_outage, time_of_day};
 use leasehold_node_core::observability::status::{
     Check, Cluster, Holders, Instance, Member, Priority, RealServer, Status, VirtualServer,
@@ -29,6 +29,7 @@ pub(crate) fn status(sheet: &mut Sheet, status: &Status, shows_all: bool) {
         shorten(&status.instances, limit, |_| 1, |instance| state(instance, status) != "served");
     instances(sheet, &shown, status);
     note_hidden(sheet, hidden, "instances");
+    copies(sheet, &status.instances);
     adverts(sheet, &shown, status);
     sheet.gap();
     nodes(sheet, &status.nodes);
@@ -162,6 +163,23 @@ fn instances(sheet: &mut Sheet, instances: &[&Instance], status: &Status) {
         instances,
         if cluster.may_be_outdated { "not known to be served" } else { "down" },
     );
+}
+
+/// One line for the standbys of all instances. A copy counts as current only if all of it is.
+fn copies(sheet: &mut Sheet, instances: &[Instance]) {
+    let current = CopyState::Current.name();
+    let mut states = BTreeMap::new();
+    for (director, state) in instances.iter().flat_map(|instance| &instance.copies) {
+        if states.get(director).is_none_or(|known| *known == current) {
+            states.insert(director, state.as_str());
+        }
+    }
+    if !states.is_empty() {
+        let tone = if states.values().all(|it| *it == current) { Tone::Dim } else { Tone::Warning };
+        let all =
+            Vec::from_iter(states.iter().map(|(director, state)| format!("{director} {state}")));
+        sheet.line(tone, &format!("copies of the connections: {}", all.join(", ")));
+    }
 }
 
 /// One line for all instances whose running outages read the same.

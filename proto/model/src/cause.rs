@@ -28,7 +28,8 @@ pub enum Cause {
     Yielded,
     /// The holder lost an interface or could not program the kernel.
     Unserviceable,
-    /// The other members agreed that `client_check` failed. Since format 9, like that setting.
+    /// The other members agreed that `client_check` failed, or the holder's firewall stopped all NAT.
+    /// Since format 9, like that setting.
     ClientCheckFailed,
 }
 
@@ -45,7 +46,9 @@ impl fmt::Display for Cause {
             Self::Balanced => "moved to balance the load between directors",
             Self::Yielded => "the previous holder yielded to a router outside the cluster",
             Self::Unserviceable => "the previous holder could not serve it",
-            Self::ClientCheckFailed => "the client check failed on the previous holder",
+            Self::ClientCheckFailed => {
+                "the client check failed on the previous holder, or its firewall stopped NAT"
+            }
         })
     }
 }

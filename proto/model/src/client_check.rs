@@ -5,9 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    Check, Config, Epoch, Instance, Network, Revision, SecretUrl, ServiceMatch, TrackEndpoint, Url,
-};
+use crate::{Check, Epoch, Instance, Network, Revision, SecretUrl, TrackEndpoint, Url};
 
 /// How long a probe of a VIP waits for each reply. TCP repeats a lost SYN once in that time.
 pub const CLIENT_TIMEOUT_MS: u32 = 2000;
@@ -44,22 +42,6 @@ impl Instance {
             endpoint.page.status_code = vec![Url::WITH_REDIRECTS];
         }
         endpoint.check(&endpoint.url).ok()
-    }
-}
-
-impl Config {
-    /// Whether a standby's own IPVS would balance its connection to `service`, which then says
-    /// nothing about the holder.
-    #[must_use]
-    pub fn is_balanced_on_standbys(&self, service: SocketAddr) -> bool {
-        self.global.lvs_sync_daemon.is_some()
-            && self.virtual_servers.iter().any(|server| {
-                self.service_matches(server).into_iter().any(|found| {
-                    matches!(found, ServiceMatch::Address { address, port }
-                        if address == service.ip()
-                            && (server.has_port_set() || [0, service.port()].contains(&port)))
-                })
-            })
     }
 }
 

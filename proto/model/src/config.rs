@@ -80,6 +80,7 @@ pub struct Global {
     pub alerts: Alerts,
     #[serde(skip_serializing_if = "is_default")]
     pub dataplane: Dataplane,
+    /// It has no effect. It is kept so that a configuration can go back to keepalived.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lvs_sync_daemon: Option<SyncDaemon>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -450,10 +451,10 @@ fn advert_int_ms() -> u32 {
 fn is_default_advert_int_ms(value: &u32) -> bool {
     *value == advert_int_ms()
 }
-fn yes() -> bool {
+pub(crate) fn yes() -> bool {
     true
 }
-fn is_yes(value: &bool) -> bool {
+pub(crate) fn is_yes(value: &bool) -> bool {
     *value
 }
 pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {

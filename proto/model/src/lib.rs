@@ -12,6 +12,7 @@ mod cloud;
 mod condition;
 mod config;
 mod connectivity;
+mod copies;
 mod end_connections;
 mod endpoint;
 mod fnv;
@@ -59,12 +60,15 @@ pub use cloud::{AttachmentStatus, AwsSettings, Cloud, CloudCommands, CloudUrls, 
 pub use condition::{Code, Condition, ConditionCause, Conditions, Problem, Severity, Since, Tag};
 pub use config::{Auth, AuthType, Candidate, Config, Global, Instance, Scope, Unit, Vip};
 pub use connectivity::{Connectivity, ConnectivityFault, HelloResults};
+pub use copies::{CopyReport, CopyState};
 pub use end_connections::EndConnections;
 pub use endpoint::TrackEndpoint;
 pub use fnv::fnv1a;
 pub use id::{Epoch, GroupId, NodeId, Revision};
 pub use load::{Dataplane, LvsTimeouts, SyncDaemon};
-pub use member::{Down, DownReason, ForeignRouter, MemberReport, OtherClusters, Role};
+pub use member::{
+    Down, DownReason, ForeignRouter, ForwardingReport, MemberReport, OtherClusters, Role,
+};
 pub use notify::{Alerts, Notify, SmtpServer, SmtpTls};
 pub use overriding::{Override, Overrides, RealName, overridden_since};
 pub use pool_check::{FIRST_ANSWER_MS, PoolCheck};

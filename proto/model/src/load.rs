@@ -18,7 +18,7 @@ pub enum Dataplane {
     Nftables,
 }
 
-/// IPVS connection synchronization between directors (`lvs_sync_daemon`).
+/// keepalived's `lvs_sync_daemon`, which Leasehold stores and ignores.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SyncDaemon {

@@ -11,7 +11,8 @@ use crate::client_check::ClientView;
 use crate::cloud::AttachmentStatus;
 use crate::condition::{Code, Condition, Conditions, Severity};
 use crate::connectivity::Connectivity;
-use crate::id::{NodeId, Revision};
+use crate::copies::CopyReport;
+use crate::id::{GroupId, NodeId, Revision};
 use crate::overriding::RealName;
 use crate::{ForeignMaster, Instance, pairs};
 
@@ -136,6 +137,15 @@ impl OtherClusters {
     }
 }
 
+/// A director's report on the firewall between its NAT services and their real servers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForwardingReport {
+    /// The chains that drop forwarded packets by policy.
+    pub dropping: BTreeSet<String>,
+    /// The held groups with a NAT service that gets no replies, while no other service gets any.
+    pub blocked: BTreeSet<GroupId>,
+}
+
 /// A member's report. The leader uses it for placement, and keeps it in memory only.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -202,6 +212,12 @@ pub struct MemberReport {
     /// The tracked items that have a result, by [key](crate::TrackedItem::key).
     #[serde(rename = "scripts", skip_serializing_if = "BTreeMap::is_empty")]
     pub items: BTreeMap<String, crate::ItemResult>,
+    /// From a holder that copies its connections.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copies: Option<CopyReport>,
+    /// From a director, if there are NAT services.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub forwarding: Option<ForwardingReport>,
     /// The daemon is stopping.
     pub stopping: bool,
     /// The daemon's version.

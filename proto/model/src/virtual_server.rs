@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::check::Check;
-use crate::config::is_default;
+use crate::config::{is_default, is_yes, yes};
 use crate::end_connections::EndConnections;
 use crate::pool_check::PoolCheck;
 use crate::port_set::PortRange;
@@ -54,6 +54,9 @@ pub struct VirtualServer {
     pub check: Option<Box<PoolCheck>>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub end_connections: EndConnections,
+    /// The holder copies the connections to the other directors, so that they outlive it.
+    #[serde(default = "yes", skip_serializing_if = "is_yes")]
+    pub keep_connections: bool,
     /// The default `Host` header of HTTP checks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub virtualhost: Option<String>,
@@ -356,6 +359,7 @@ impl VirtualServer {
             persistence: None,
             check: None,
             end_connections: EndConnections::default(),
+            keep_connections: true,
             virtualhost: None,
             alpha: false,
             omega: false,

@@ -182,7 +182,8 @@ impl Directory {
             SavedFile::ARBITER.name,
             SavedFile::SERVED.name,
             SavedFile::CONNECTIONS.name,
-            SavedFile::BALANCED_CONNECTIONS.name,
+            // 0.6.0 may have left it.
+            "balanced.json",
             HOSTS,
             SETTINGS,
             CA,

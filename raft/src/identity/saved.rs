@@ -26,8 +26,6 @@ impl SavedFile {
     pub const OUTAGES: Self = Self { name: "outages.json", is_synced: false };
     /// A stop must not wait for it.
     pub const CONNECTIONS: Self = Self { name: "connections.json", is_synced: false };
-    /// The same for balanced connections.
-    pub const BALANCED_CONNECTIONS: Self = Self { name: "balanced.json", is_synced: false };
 
     /// The default if the file is missing or damaged.
     #[must_use]

@@ -75,7 +75,7 @@ fn breaks_nothing(layout: Layout, copies: usize) -> Result<()> {
         reloaded
     })?;
     for fates in site.exchange(Duration::ZERO, &clients)? {
-        assert_eq!(fates.total(), Counts { opened: COUNT, lived: COUNT, told: 0 });
+        assert_eq!(fates.total(), Counts::all_live(COUNT));
     }
     wait_for_tables(&site, |tables| tables.contains("leasehold-timeouts"))
 }

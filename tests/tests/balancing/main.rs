@@ -6,7 +6,6 @@ mod default_checks;
 mod drain_wait;
 mod failing_servers;
 mod firewall_reload;
-mod handover;
 mod host_libraries;
 mod ipvsadm;
 mod many_services;

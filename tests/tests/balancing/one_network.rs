@@ -219,17 +219,12 @@ fn through_a_failover_with_nftables() -> Result<()> {
 #[test]
 fn through_a_failover_with_ipvs() -> Result<()> {
     with_ipvs_and_nftables(|| {
-        // With connection sync the standby has the services too, which is when DR packets circle.
-        let mut site = OneNetworkCluster::start(&own_real_servers(
-            "lvs_sync_daemon = { interface = \"eth0\", id = 5 }",
-            "lb_kind = \"DR\"",
-        ))?;
-        for director in 0..2 {
-            let is_nat = |row: &&site::Row| row.0.ends_with(":8080") && row.1 == "Masq";
-            site.cluster.wait_for("NAT to both directors", |this| {
-                (site::table(this, director).ok()?.iter().filter(is_nat).count() == 2).then_some(())
-            })?;
-        }
+        let mut site = OneNetworkCluster::start(&own_real_servers("", "lb_kind = \"DR\""))?;
+        let is_nat = |row: &&site::Row| row.0.ends_with(":8080") && row.1 == "Masq";
+        site.cluster.wait_for("NAT to both directors", |this| {
+            let table = site::table(this, this.holder("web")?).ok()?;
+            (table.iter().filter(is_nat).count() == 2).then_some(())
+        })?;
         let holder = site.fail_over()?;
         site.assert_repair_and_cleanup(holder)?;
         let sysctl = || {

@@ -88,13 +88,19 @@ fn wait_for_part(demo: &Process, last: &str) -> Result<()> {
 }
 
 fn assert_failovers(demo: &Process, has_bpf: bool) -> Result<()> {
-    wait_for_part(demo, "two directors never replied at the same time")?;
+    wait_for_part(
+        demo,
+        "two directors never replied at the same time, and the download lost no byte",
+    )?;
     let faults =
         ["of the daemon", "daemon and guard", "its peers", "power lost", "move", "SIGTERM"];
     for fault in faults.into_iter().chain(has_bpf.then_some("SIGCONT")) {
         let row = demo.wait_for_line(fault, SOON)?;
         let cells: Vec<_> = row.split_once(fault).context("a row")?.1.split_whitespace().collect();
-        assert!(matches!(cells[..], [from, to, _, "ms", "0", _, _, _] if from != to), "{row}");
+        assert!(
+            matches!(cells[..], [from, to, _, "ms", "0", _, _, _, "at", _, "kB"] if from != to),
+            "{row}"
+        );
         assert!(!row.contains("nobody"), "{row}");
     }
     let output = demo.output().join("\n");

@@ -44,7 +44,7 @@ pub fn desired(
                 servers: pool.servers.clone(),
                 quiescent: pool.quiescent(server, key.protocols(server.port_set().as_ref())),
                 hides_refusals_at: hidden_at(server, service_match, &pool.servers),
-                awaits_clients: false,
+                keeps_connections: server.keep_connections,
                 is_standby: false,
             };
             table.entry(key).or_insert(service);

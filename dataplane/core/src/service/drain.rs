@@ -1,6 +1,6 @@
 //! Drains removed real servers: they get no new connections, and existing connections may finish.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -14,10 +14,9 @@ pub struct Loads {
     pub by_server: BTreeMap<(Key, SocketAddr), Load>,
     /// Whether packets and bytes are counted, as well as connections.
     pub has_traffic: bool,
-    /// If packets are not counted: the services with a tracked connection that has had a reply.
-    pub replied: BTreeSet<Key>,
-    /// The time between two searches for `replied`.
-    pub search_interval: Duration,
+    /// If packets are not counted: the services whose connections are learnt, each with a number that
+    /// changes when a real server answers one.
+    pub replies: BTreeMap<Key, u64>,
     /// When the counters were read.
     pub read_at: BootNanos,
 }

@@ -6,6 +6,7 @@
 mod desired;
 mod diff;
 mod drain;
+mod events;
 mod fallback;
 mod flow;
 mod host_sysctl;
@@ -35,17 +36,20 @@ pub use crate::health::{Finding, Findings, Health, Name, Verdict};
 pub use desired::{Table, desired};
 pub use diff::{Op, Put, amend, diff};
 pub use drain::{Drains, Load, Loads, Traffic};
+pub use events::{backup_table, event_table};
 pub use fallback::{BarredInstances, Fallback};
 pub use flow::{Flow, FlowState};
 pub use host_sysctl::{SysctlChange, sysctl_change};
 pub use nft::{
-    Change, Contents, Ruleset, Unservable, counted_server, refused, reload_table, unservable,
+    Change, Contents, Ruleset, Tags, Unservable, client_set, counted_server, refused, reload_table,
+    unservable,
 };
+pub(crate) use nft::{header, set};
 pub use packet_rules::PacketRules;
 pub use refusals::{closed_ports, closed_table, refusal_table};
 pub use removals::{Expiry, Removals};
 pub use replies::ReplyMonitor;
-pub use sync::{Copies, IPVS_ENTRIES_READ_MAX, LastSync, Sync, SyncPace, sync};
+pub use sync::SyncPace;
 pub use takeovers::Takeovers;
 pub use timeouts::timeout_table;
 
@@ -101,9 +105,8 @@ pub struct Service {
     /// The VIP and port from which no refusal of a SYN may reach a client, because the client's
     /// repeated SYN will find another server.
     pub hides_refusals_at: Option<SocketAddr>,
-    /// The former holder's clients are being tickled, and their answers must come before the segments
-    /// of their real servers. Only nftables needs that.
-    pub awaits_clients: bool,
+    /// Its connections are learnt, and copied to the other directors.
+    pub keeps_connections: bool,
     /// This director does not hold the lease, and only prepares for a takeover.
     pub is_standby: bool,
 }
@@ -129,8 +132,8 @@ pub enum Ending {
 }
 
 impl Service {
-    /// Makes this a standby's service. Its connections are copies, and only the holder's checks may
-    /// end them or hide refusals.
+    /// Makes this a standby's service. Only the holder's checks may end connections or hide
+    /// refusals.
     pub fn stand_by(&mut self) {
         self.quiescent.values_mut().for_each(|server| server.ending = Ending::Nothing);
         self.hides_refusals_at = None;
@@ -180,12 +183,19 @@ impl Key {
     }
 
     /// The protocols of the service with this key. An operator's firewall mark may stand for any.
-    fn protocols<'a>(&'a self, port_set: Option<&'a PortSet>) -> &'a [Protocol] {
+    pub(crate) fn protocols<'a>(&'a self, port_set: Option<&'a PortSet>) -> &'a [Protocol] {
         match (self, port_set) {
             (Self::Address { protocol, .. }, _) => std::slice::from_ref(protocol),
             (Self::Fwmark { .. }, Some(ports)) => &ports.protocols,
             (Self::Fwmark { .. }, None) => &Protocol::ALL,
         }
+    }
+
+    /// Whether the service with this key is configured for SCTP.
+    #[must_use]
+    pub fn has_sctp(&self, port_set: Option<&PortSet>) -> bool {
+        (port_set.is_some() || matches!(self, Self::Address { .. }))
+            && self.protocols(port_set).contains(&Protocol::Sctp)
     }
 
     #[must_use]

@@ -11,7 +11,11 @@ use super::{Key, Load, Loads, Service, Table};
 /// A single connection may have been lost.
 const MIN_CONNECTIONS: u64 = 2;
 const REPLY_WITHIN: Duration = Duration::from_secs(5);
-/// nftables may count a connection this long after conntrack has shown its reply.
+/// Longer than a default check takes to fail the last real server.
+const BLAMED_AFTER: Duration = Duration::from_secs(8);
+/// A reply may be noticed this much later than a change of the firewall that followed it.
+const REPLY_DELAY: Duration = Duration::from_secs(2);
+/// nftables may count a connection this long after it began.
 const COUNTER_DELAY: Duration = Duration::from_secs(15);
 /// Without clients, nothing would show a repair.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(300);
@@ -26,9 +30,11 @@ pub struct ReplyMonitor {
 #[derive(Debug, Default)]
 struct Counts {
     connections: u64,
-    out_packets: u64,
-    last_connection: BootNanos,
-    last_tracked_reply: Option<BootNanos>,
+    replies: u64,
+    /// When the kernel's counters were last read.
+    read_at: BootNanos,
+    last_connection: Option<BootNanos>,
+    last_reply: Option<BootNanos>,
     /// The connections since the last reply.
     unanswered: u64,
     /// When those reached [`MIN_CONNECTIONS`].
@@ -38,34 +44,33 @@ struct Counts {
 impl ReplyMonitor {
     /// Returns the services of `table` that get no replies.
     pub fn handle_loads(&mut self, table: &Table, loads: &Loads, now: BootNanos) -> Vec<Key> {
-        self.services.retain(|key, _| table.contains_key(key));
-        // The last search may still show what a shortage has left.
-        let stale_for = loads.search_interval.saturating_add(COUNTER_DELAY);
-        let is_excused = self.lacked_at.is_some_and(|at| now.since(at) <= stale_for);
+        let is_judged = |key: &Key| {
+            table.get(key).is_some_and(|service| expects_replies(key, service))
+                && (loads.has_traffic || loads.replies.contains_key(key))
+        };
+        self.services.retain(|key, _| is_judged(key));
+        let is_excused = self.lacked_at.is_some_and(|at| now.since(at) <= COUNTER_DELAY);
         let mut silent = Vec::new();
-        for (key, service) in table.iter().filter(|(key, service)| expects_replies(key, service)) {
+        for (key, service) in table.iter().filter(|(key, _)| is_judged(key)) {
             let all = service.servers.iter().map(|server| (*key, server.address));
             let all = all.filter_map(|server| loads.by_server.get(&server).copied());
-            let Load { traffic, inactive, .. } = all.fold(Load::default(), Load::plus);
+            let Load { traffic, .. } = all.fold(Load::default(), Load::plus);
             let counts = self.services.entry(*key).or_default();
-            if loads.replied.contains(key) {
-                counts.last_tracked_reply = Some(now);
+            let replies = loads.replies.get(key).copied().unwrap_or(traffic.out_packets);
+            let has_replied = std::mem::replace(&mut counts.replies, replies) != replies;
+            counts.last_reply = has_replied.then_some(now).or(counts.last_reply);
+            // The new connections began after the earlier reading. A reply since then may be theirs.
+            let read_before = std::mem::replace(&mut counts.read_at, loads.read_at);
+            let before = std::mem::replace(&mut counts.connections, traffic.connections);
+            if traffic.connections > before {
+                counts.last_connection = Some(now);
+                if counts.last_reply.is_none_or(|at| at < read_before) {
+                    counts.unanswered += traffic.connections - before;
+                }
             }
-            // A connection that the firewall drops leaves no conntrack entry. But a missing entry
-            // is evidence only if the searches are frequent enough to find every answered connection.
-            let has_evidence = (loads.search_interval < REPLY_WITHIN || inactive > 1)
-                && counts.last_tracked_reply.is_none_or(|at| now.since(at) > COUNTER_DELAY);
-            if has_evidence && traffic.connections > counts.connections {
-                counts.unanswered += traffic.connections - counts.connections;
-                counts.last_connection = now;
-            }
-            let has_replied =
-                traffic.out_packets != counts.out_packets || loads.replied.contains(key);
-            (counts.connections, counts.out_packets) = (traffic.connections, traffic.out_packets);
             // The checks have found the cause then.
             let are_all_down = service.servers.iter().all(|server| server.weight == 0);
-            let is_forgotten = now.since(counts.last_connection) >= FORGOTTEN_AFTER;
-            if has_replied || are_all_down || is_excused || is_forgotten {
+            if has_replied || are_all_down || is_excused || !counts.is_in_use(now) {
                 (counts.unanswered, counts.since) = (0, None);
             } else if counts.unanswered >= MIN_CONNECTIONS
                 && now.since(*counts.since.get_or_insert(now)) >= REPLY_WITHIN
@@ -75,10 +80,29 @@ impl ReplyMonitor {
         }
         silent
     }
+
+    /// Whether a service has been silent for long enough that its checks would have failed, and no
+    /// service has had a reply since the firewall last `changed`. So the firewall is the likely cause,
+    /// and does not drop only some clients.
+    #[must_use]
+    pub fn is_all_silent(&self, changed: BootNanos, now: BootNanos) -> bool {
+        let is_silent =
+            |counts: &Counts| counts.since.is_some_and(|at| now.since(at) >= BLAMED_AFTER);
+        let has_replied =
+            |it: &Counts| it.last_reply.is_some_and(|at| at.since(changed) > REPLY_DELAY);
+        self.services.values().any(is_silent) && !self.services.values().any(has_replied)
+    }
+}
+
+impl Counts {
+    fn is_in_use(&self, now: BootNanos) -> bool {
+        self.last_connection.is_some_and(|at| now.since(at) < FORGOTTEN_AFTER)
+    }
 }
 
 fn expects_replies(key: &Key, service: &Service) -> bool {
     matches!(key, Key::Address { protocol: Protocol::Tcp, .. })
+        && !service.is_standby
         && !service.servers.is_empty()
         && service.servers.iter().all(|server| server.forward == Forward::Nat)
 }
@@ -96,12 +120,12 @@ mod tests {
         silences_with(lb_kind, None, steps, |_, _, _| ())
     }
 
-    /// `search` adds what conntrack shows at a time.
+    /// `amend` changes the loads at a time.
     fn silences_with(
         lb_kind: Forward,
         lacked_at: Option<BootNanos>,
         steps: &[(u64, u64, u64)],
-        search: impl Fn(u64, Key, &mut Loads),
+        amend: impl Fn(u64, Key, &mut Loads),
     ) -> Vec<u64> {
         let server = VirtualServer { lb_kind, ..server("10.0.0.1:80", &["10.0.1.1:80"]) };
         let (config, health) = (config(vec![server]), Health::default());
@@ -111,8 +135,9 @@ mod tests {
         let silent = steps.iter().filter(|&&(time, connections, out_packets)| {
             let traffic = Traffic { connections, out_packets, ..Traffic::default() };
             let by_server = [(real, Load { traffic, ..Load::default() })].into();
-            let mut loads = Loads { by_server, ..Loads::default() };
-            search(time, real.0, &mut loads);
+            let mut loads =
+                Loads { by_server, has_traffic: true, read_at: seconds(time), ..Loads::default() };
+            amend(time, real.0, &mut loads);
             !monitor.handle_loads(&table, &loads, seconds(time)).is_empty()
         });
         silent.map(|(time, ..)| *time).collect()
@@ -120,40 +145,33 @@ mod tests {
 
     #[test]
     fn only_nat_is_silent_and_only_until_a_reply() {
-        let steps = [(0, 5, 9), (1, 6, 9), (10, 7, 9), (14, 7, 9), (15, 7, 9), (16, 9, 10)];
+        let steps =
+            [(0, 5, 9), (1, 5, 9), (2, 6, 9), (10, 7, 9), (14, 7, 9), (15, 7, 9), (16, 9, 10)];
         assert_eq!(silences(Forward::Nat, &steps), [15]);
         assert!(silences(Forward::Dr, &steps).is_empty());
     }
 
     #[test]
     fn answered_connections_that_are_counted_late_are_no_silence() {
-        let steps = [(0, 0, 0), (15, 2, 0), (20, 2, 0), (30, 4, 0), (35, 4, 0)];
+        let steps = [(1, 0, 0), (2, 0, 0), (15, 2, 0), (20, 2, 0), (30, 4, 0), (35, 4, 0)];
         let found = silences_with(Forward::Nat, None, &steps, |time, key, loads| {
-            loads.replied.extend((time == 0).then_some(key));
+            (loads.has_traffic, loads.read_at) = (false, seconds(time / 15 * 15));
+            loads.replies.insert(key, (time >= 2).into());
         });
         assert_eq!(found, [35]);
     }
 
     #[test]
-    fn rare_searches_must_find_unanswered_connections() {
-        let steps = [(0, 2, 0), (5, 2, 0), (30, 4, 0), (35, 4, 0)];
-        let found = silences_with(Forward::Nat, None, &steps, |time, _, loads| {
-            loads.search_interval = Duration::from_secs(30);
-            if time >= 30 {
-                loads.by_server.values_mut().for_each(|load| load.inactive = 2);
-            }
-        });
-        assert_eq!(found, [35]);
+    fn nftables_cannot_judge_a_service_whose_connections_are_not_learnt() {
+        let steps = [(0, 2, 0), (5, 4, 0), (30, 6, 0)];
+        let unlearnt = |_, _, loads: &mut Loads| loads.has_traffic = false;
+        assert!(silences_with(Forward::Nat, None, &steps, unlearnt).is_empty());
     }
 
     #[test]
-    fn a_shortage_excuses_the_silence_until_a_later_search() {
-        let steps = [(0, 2, 0), (5, 4, 0), (45, 6, 0), (50, 8, 0), (55, 8, 0)];
-        let found = silences_with(Forward::Nat, Some(seconds(0)), &steps, |_, _, loads| {
-            loads.search_interval = Duration::from_secs(30);
-            loads.by_server.values_mut().for_each(|load| load.inactive = 2);
-        });
-        assert_eq!(found, [55]);
+    fn a_shortage_excuses_the_silence_until_its_connections_are_counted() {
+        let steps = [(0, 2, 0), (5, 4, 0), (15, 6, 0), (20, 8, 0), (25, 8, 0)];
+        assert_eq!(silences_with(Forward::Nat, Some(seconds(0)), &steps, |_, _, _| ()), [25]);
     }
 
     #[test]
@@ -168,11 +186,33 @@ mod tests {
         let real = (*up.keys().next().unwrap(), at("10.0.1.1:80"));
         let traffic = Traffic { connections: 9, ..Traffic::default() };
         let by_server = [(real, Load { traffic, ..Load::default() })].into();
-        let loads = Loads { by_server, ..Loads::default() };
+        let loads = Loads { by_server, has_traffic: true, ..Loads::default() };
         let mut monitor = ReplyMonitor::default();
         let silences = [(&up, 0), (&up, 5), (&out, 6), (&up, 20)]
             .map(|(table, time)| monitor.handle_loads(table, &loads, seconds(time)).len());
         assert_eq!(silences, [0, 1, 0, 0]);
+    }
+
+    #[test]
+    fn a_firewall_is_blamed_only_late_and_only_if_nothing_has_answered_since_its_change() {
+        let nat = |at| VirtualServer { lb_kind: Forward::Nat, ..server(at, &["10.0.1.1:80"]) };
+        let config = config(vec![nat("10.0.0.1:80"), nat("10.0.0.1:81")]);
+        let table =
+            desired(&config, &groups(), &open(&[1]), &Health::default(), &Default::default());
+        let mut monitor = ReplyMonitor::default();
+        // Only the second service is answered, and only until second 10.
+        let mut step = |time: u64| {
+            let by_server = table.keys().zip([0, time.min(10)]).map(|(key, out_packets)| {
+                let traffic = Traffic { connections: 2 * time, out_packets, ..Traffic::default() };
+                ((*key, at("10.0.1.1:80")), Load { traffic, ..Load::default() })
+            });
+            let (by_server, read_at) = (by_server.collect(), seconds(time));
+            let loads = Loads { by_server, has_traffic: true, read_at, ..Loads::default() };
+            monitor.handle_loads(&table, &loads, read_at);
+            [0, 9].map(|changed| monitor.is_all_silent(seconds(changed), read_at))
+        };
+        let found = [1, 8, 10, 20].map(&mut step);
+        assert_eq!(found, [[false, false], [false, false], [false, true], [false, true]]);
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! Our nftables tables: writes them with `nft`, and repairs them after other programs' changes.
 //! The modules are listed by rank, as explained in `lib.rs`.
 
+mod hold_table;
 mod side_tables;
 
 mod whole_table;
@@ -11,6 +12,7 @@ mod owned_copy;
 mod program;
 mod rules;
 
+pub use hold_table::HoldTable;
 pub(crate) use own_table::{OwnTable, delete};
 pub use program::NftError;
 pub(crate) use program::{list_chains, nft};
@@ -26,5 +28,5 @@ pub const RULES: &str = "leasehold-rules";
 /// Deletes our tables, also those that another process has written, or that were loaded from a saved
 /// ruleset.
 pub(crate) fn delete_all() {
-    delete(&[&side_tables::NAMES[..], &[BALANCER, RULES]].concat());
+    delete(&[&side_tables::NAMES[..], &[BALANCER, RULES, hold_table::NAME]].concat());
 }

@@ -199,9 +199,14 @@ fn digests(rules: &[Rule]) -> Digests {
 
 /// Deletes those of the tables that exist, whoever has written them. A failure is only logged.
 pub(crate) fn delete(names: &[&str]) {
-    let Ok(socket) = NftSocket::open() else { return };
+    if let Ok(socket) = NftSocket::open() {
+        delete_all_with(&socket, names);
+    }
+}
+
+pub(super) fn delete_all_with(socket: &NftSocket, names: &[&str]) {
     for name in names {
-        if let Err(error) = delete_with(&socket, name)
+        if let Err(error) = delete_with(socket, name)
             // That is the answer of a kernel without nftables.
             && error.kind() != io::ErrorKind::InvalidInput
         {

@@ -11,7 +11,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use leasehold_dataplane_core::service::{
-    Contents, closed_table, refusal_table, reload_table, timeout_table,
+    Contents, backup_table, closed_table, event_table, refusal_table, reload_table, timeout_table,
 };
 use leasehold_model::{Config, PortSet};
 use tokio::sync::watch;
@@ -19,12 +19,15 @@ use tokio::sync::watch;
 use super::own_table::delete;
 use super::program::NftError;
 use super::whole_table::WholeTable;
+use crate::balancer::sync_daemons;
 
+const BACKUP: &str = "leasehold-backup";
 const CLOSED: &str = "leasehold-closed";
+const EVENTS: &str = "leasehold-events";
 const RELOAD: &str = "leasehold-reload";
 const REFUSALS: &str = "leasehold-refusals";
 const TIMEOUTS: &str = "leasehold-timeouts";
-pub(super) const NAMES: [&str; 4] = [CLOSED, RELOAD, REFUSALS, TIMEOUTS];
+pub(super) const NAMES: [&str; 6] = [BACKUP, CLOSED, EVENTS, RELOAD, REFUSALS, TIMEOUTS];
 
 /// How often the tables' rules are checked for outside changes.
 const REPAIR_INTERVAL: Duration = Duration::from_secs(5);
@@ -39,15 +42,18 @@ pub struct SideRules {
     pub balanced: Vec<PortSet>,
     /// See [`refusal_table`].
     pub hidden: BTreeSet<SocketAddr>,
-    /// The configuration, if conntrack tracks its NAT services. See [`timeout_table`].
+    /// The configuration, if conntrack tracks its NAT services. See [`timeout_table`] and
+    /// [`event_table`].
     pub tracked: Option<Arc<Config>>,
+    /// IPVS gets copied connections here. See [`backup_table`].
+    pub has_backup: bool,
 }
 
 impl PartialEq for SideRules {
     fn eq(&self, other: &Self) -> bool {
         let config = |rules: &Self| rules.tracked.as_ref().map(Arc::as_ptr);
-        (&self.closed, &self.balanced, &self.hidden, config(self))
-            == (&other.closed, &other.balanced, &other.hidden, config(other))
+        (&self.closed, &self.balanced, &self.hidden, config(self), self.has_backup)
+            == (&other.closed, &other.balanced, &other.hidden, config(other), other.has_backup)
     }
 }
 
@@ -185,6 +191,19 @@ fn tables() -> [SideTable; NAMES.len()] {
             WholeTable::new(TIMEOUTS),
             |rules| rules.tracked.as_deref().map(timeout_table).unwrap_or_default(),
             "conntrack keeps closed connections for two minutes, which limits the rate of new ones",
+        ),
+        side(
+            WholeTable::new(EVENTS),
+            |rules| rules.tracked.as_deref().map(event_table).unwrap_or_default(),
+            "`keep_connections = false` saves less processor time",
+        ),
+        side(
+            WholeTable::new(BACKUP),
+            |rules| match rules.has_backup {
+                true => backup_table(sync_daemons::BACKUP, nix::unistd::geteuid().as_raw()),
+                false => Contents::default(),
+            },
+            "any local user can add entries to IPVS during a takeover",
         ),
     ]
 }

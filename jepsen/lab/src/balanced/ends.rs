@@ -1,16 +1,22 @@
-//! The ends of many TCP connections. They are processes, since one process may open only so many.
+//! The ends of many connections, which check every byte. They are processes, since one process may open
+//! only so many.
 
 use std::fmt;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use crate::cluster::SOON;
-use crate::{Host, Process, Program, Result, Signal};
+use crate::{Host, Process, Program, Result, Signal, nanos, now_ns, until};
 
 /// The most connections with which one client process of a site begins.
 pub const COUNT_MAX: usize = 10_000;
 
-/// The kinds of connection: one waits for a reply, one downloads, and one is idle and then sends.
-const KINDS: &str = "wdi";
+/// The kinds of connection: one is idle and then sends, one talks, one downloads, and one waits for a
+/// reply. The last is a UDP flow that talks.
+const KINDS: &str = "itdwu";
+
+/// The remaining connections hang if none has had an exchange or an error for this long.
+const HANGS_AFTER: Duration = Duration::from_secs(10);
 
 fn start(host: &Host, role: &str, arguments: &[&dyn fmt::Display]) -> Result<Process> {
     let program = Program::new(role, "/usr/bin/python3");
@@ -22,19 +28,23 @@ fn start(host: &Host, role: &str, arguments: &[&dyn fmt::Display]) -> Result<Pro
 pub struct Server(Process);
 
 impl Server {
-    /// Listens on every address of `host`. The servers of one service differ in `number`, from 0 to 9.
+    /// Listens on every address of `host`, by TCP and UDP. The servers of one service differ in
+    /// `number`, from 0 to 9.
     pub fn start(host: &Host, number: usize, port: u16) -> Result<Server> {
         let process = start(host, "serve", &[&number, &port])?;
         process.wait_for_line("ready", SOON).map(|_| Server(process))
     }
 
     /// Sends what the waiting and the downloading clients wait for.
-    pub(super) fn reply(&self) -> Result<()> {
+    fn reply(&self) -> Result<()> {
         self.0.kill(Signal::SIGUSR1)
     }
 
-    pub(super) fn close_all(&self) -> Result<()> {
-        self.0.kill(Signal::SIGUSR2)
+    pub fn close_all(&self) -> Result<()> {
+        let count = || self.0.output().len();
+        let before = count();
+        self.0.kill(Signal::SIGUSR2)?;
+        until("a server to close its connections", SOON, || (count() > before).then_some(()))
     }
 }
 
@@ -51,8 +61,13 @@ impl Load {
         Load { count, kinds: "i", per_second: 0 }
     }
 
-    /// A third of each kind.
+    /// A quarter of each kind of TCP connection.
     pub fn mixed(count: usize) -> Load {
+        Load { count, kinds: &KINDS[..4], per_second: 0 }
+    }
+
+    /// A fifth of each kind.
+    pub fn with_udp(count: usize) -> Load {
         Load { count, kinds: KINDS, per_second: 0 }
     }
 
@@ -82,8 +97,8 @@ impl Clients {
         self.0.kill(Signal::SIGUSR2)
     }
 
-    /// Makes the idle clients send. The others do so when they have the server's reply.
-    pub(super) fn send(&self) -> Result<()> {
+    /// Makes the idle and the talking clients send. The others do so when they have the server's reply.
+    fn send(&self) -> Result<()> {
         self.0.kill(Signal::SIGUSR1)
     }
 
@@ -99,12 +114,14 @@ impl Clients {
 /// What has become of a client's connections so far.
 #[derive(Clone, Debug, Default)]
 pub struct Fates {
-    /// Of those that wait, that download, and that are idle.
-    pub by_kind: [Counts; 3],
+    /// In the order of [`Fates::KINDS`].
+    pub by_kind: [Counts; 5],
     /// When connections got an error, within 20 ms.
     pub errors_ns: Vec<u64>,
-    /// When the last connection was opened.
-    pub newest_ns: u64,
+    /// When the oldest connection was opened that has not lived.
+    pub oldest_lost_ns: Option<u64>,
+    /// The longest that an answer, or a piece of a download, has taken.
+    pub stall_ns: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -112,24 +129,32 @@ pub struct Counts {
     pub opened: usize,
     /// Those that have had an exchange with their first server after the fault.
     pub lived: usize,
-    /// Those that have had an error, or the end of the stream.
+    /// Those that have had an error or the end of the stream, and UDP flows that have changed servers.
     pub told: usize,
+    /// Those that have had a wrong byte.
+    pub wrong: usize,
 }
 
 impl Fates {
+    pub const KINDS: [&str; 5] = ["idle", "talking", "downloading", "waiting", "UDP"];
+
     fn add(&mut self, line: &str) -> Option<()> {
-        let [event, kind, count, at_ns] = *Vec::from_iter(line.split(' ')) else { return None };
-        let counts = &mut self.by_kind[KINDS.find(kind)?];
-        let count: usize = count.parse().ok()?;
-        match event {
-            "opened" => {
-                counts.opened += count;
-                self.newest_ns = at_ns.parse().ok()?;
-            }
-            "lived" => counts.lived += count,
-            "told" => {
-                counts.told += count;
-                self.errors_ns.push(at_ns.parse().ok()?);
+        match *Vec::from_iter(line.split(' ')) {
+            ["oldest", at_ns] => self.oldest_lost_ns = at_ns.parse().ok().filter(|it| *it > 0),
+            ["stall", span_ns] => self.stall_ns = span_ns.parse().ok()?,
+            [event, kind, count, at_ns] => {
+                let counts = &mut self.by_kind[KINDS.find(kind)?];
+                let count: usize = count.parse().ok()?;
+                match event {
+                    "opened" => counts.opened += count,
+                    "lived" => counts.lived += count,
+                    "wrong" => counts.wrong += count,
+                    "told" => {
+                        counts.told += count;
+                        self.errors_ns.push(at_ns.parse().ok()?);
+                    }
+                    _ => return None,
+                }
             }
             _ => return None,
         }
@@ -142,24 +167,41 @@ impl Fates {
             opened: sum(|counts| counts.opened),
             lived: sum(|counts| counts.lived),
             told: sum(|counts| counts.told),
+            wrong: sum(|counts| counts.wrong),
         }
     }
 }
 
 impl Counts {
+    pub fn all_live(count: usize) -> Counts {
+        Counts { opened: count, lived: count, ..Counts::default() }
+    }
+
     pub fn hung(self) -> usize {
-        self.opened - self.lived - self.told
+        self.opened - self.lived - self.told - self.wrong
     }
 }
 
-impl fmt::Display for Counts {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} / {} / {}", self.lived, self.told, self.hung())
-    }
+/// The servers reply, and every client sends. Returns each set's fates.
+pub fn exchange(servers: &[Server], clients: &[Clients]) -> Result<Vec<Fates>> {
+    clients.iter().try_for_each(Clients::send)?;
+    servers.iter().try_for_each(Server::reply)?;
+    Ok(watch(clients, HANGS_AFTER))
 }
 
-/// Sends `count` bare ACKs that belong to no connection, from consecutive ports, by IPv4.
-pub(super) fn send_acks(host: &Host, to: SocketAddr, first_port: u16, count: u16) -> Result<()> {
-    let process = start(host, "send_acks", &[&to.ip(), &to.port(), &first_port, &count])?;
-    process.wait_for_line("ready", SOON).map(drop)
+/// Each set's fates, as soon as no connection hangs, or when none has changed for `limit`.
+pub fn watch(clients: &[Clients], limit: Duration) -> Vec<Fates> {
+    let mut hung_before = 0;
+    let mut end_ns = 0;
+    loop {
+        let all = Vec::from_iter(clients.iter().map(Clients::fates));
+        let hung: usize = all.iter().map(|fates| fates.total().hung()).sum();
+        if std::mem::replace(&mut hung_before, hung) != hung {
+            end_ns = now_ns() + nanos(limit);
+        }
+        if hung == 0 || now_ns() >= end_ns {
+            return all;
+        }
+        std::thread::sleep(Duration::from_millis(500));
+    }
 }

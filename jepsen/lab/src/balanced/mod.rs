@@ -1,25 +1,20 @@
 //! Many open connections through a director that fails. Each lives, is told by an error, or hangs.
 
 mod ends;
+mod entries;
+mod event;
 mod layout;
+mod rivals;
 
-use std::fs;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-pub use self::ends::{COUNT_MAX, Clients, Counts, Fates, Load, Server};
-use self::layout::{FIRST_SERVER, INSTANCE};
+pub use self::ends::{COUNT_MAX, Clients, Counts, Fates, Load, Server, exchange, watch};
+pub use self::event::Event;
+use self::layout::{INSTANCE, Place};
 pub use self::layout::{Layout, Method};
-use crate::cluster::{Cluster, Fault, Pair, Plan, Router, SOON};
-use crate::{End, Host, LabError, Lan, ReplyRun, Result, Signal, nanos, now_ns, until};
-
-/// The time for which a new holder takes up the connections of `mh`.
-pub const SLOPPY_FOR: Duration = Duration::from_secs(60);
-
-/// After this time, the standbys' lists should have the connections.
-pub const LISTED_WITHIN: Duration = Duration::from_secs(10);
-
-/// The remaining connections hang if none has had an exchange or an error for this long.
-const HANGS_AFTER: Duration = Duration::from_secs(10);
+use crate::cluster::{Cluster, Fault, Plan, SOON};
+use crate::{End, Host, LabError, Lan, Process, ReplyRun, Result, Signal, now_ns, until};
 
 /// Each set of connections has its own client ports, so that it meets no entry of an earlier set.
 const FIRST_PORTS: [u16; 5] = [2000, 14_500, 27_000, 39_500, 52_000];
@@ -30,11 +25,22 @@ pub struct Site {
     pub cluster: Cluster,
     pub layout: Layout,
     pub holder: usize,
-    is_leasehold: bool,
+    system: System,
+    real_hosts: Vec<Host>,
     servers: Vec<Server>,
     sets: usize,
     observer: Host,
     back: Lan,
+}
+
+#[derive(Debug)]
+enum System {
+    Leasehold,
+    Keepalived,
+    /// Behind keepalived's VIP.
+    Haproxy {
+        _processes: Vec<Process>,
+    },
 }
 
 /// What an observer saw of a fault.
@@ -48,6 +54,11 @@ pub struct Failover {
 }
 
 impl Failover {
+    /// The age at the fault of the oldest connection that has not lived.
+    pub fn oldest_lost(&self, fates: &Fates) -> Option<Duration> {
+        fates.oldest_lost_ns.map(|at| Duration::from_nanos(self.fault_ns.saturating_sub(at)))
+    }
+
     /// The longest time from a takeover to an error. An error belongs to the latest change of holder.
     pub fn last_error(&self, fates: &Fates) -> Option<Duration> {
         let delay = |error_ns: &u64| {
@@ -63,32 +74,7 @@ impl Site {
         let subnet6 = layout.is_ipv6.then_some("fd77::/64");
         let cluster = Cluster::start(&Plan { subnet6, ..plan.clone() })?;
         let site = Site::around(cluster, plan.directors, layout)?;
-        site.cluster.apply("toml", &site.layout.document(0))?;
-        Ok(site)
-    }
-
-    /// keepalived with IPVS. For source NAT, it has the usual masquerade rule.
-    pub fn keepalived(layout: Layout) -> Result<Site> {
-        let routers = vec![Router { name: INSTANCE.to_owned(), vrid: 51, vip: layout.vip() }];
-        let pair = Pair { version: 2, advert_int: 1.0, routers, logs: None };
-        let mut site = Site::around(Cluster::pair_at_rest(pair)?, 2, layout)?;
-        site.is_leasehold = false;
-        for node in site.cluster.nodes() {
-            let file = node.data_dir.join("keepalived.conf");
-            fs::read_to_string(&file)
-                .and_then(|config| fs::write(&file, site.layout.keepalived(&config)))
-                .map_err(LabError::system(file.display().to_string()))?;
-            for (address, ..) in site.layout.balanced().filter(|it| it.1 == Method::SourceNat) {
-                node.host.sysctl("net.ipv4.vs.conntrack", "1")?;
-                let table = format!(
-                    "table ip operator {{ chain out {{ type nat hook postrouting priority srcnat; \
-                     tcp dport {} masquerade; }}; }}",
-                    address.port()
-                );
-                node.host.feed("nft", &["-f", "-"], &table)?;
-            }
-        }
-        (0..2).try_for_each(|index| site.cluster.launch_again(index))?;
+        site.cluster.apply("toml", &site.layout.document())?;
         Ok(site)
     }
 
@@ -101,26 +87,30 @@ impl Site {
             host.sysctl("net.ipv4.ip_forward", "1")?;
             host.sysctl("net.ipv6.conf.all.forwarding", "1")?;
         }
-        let has = |wanted| layout.services.iter().any(|(method, _)| *method == wanted);
-        let mut behind = Vec::new();
-        let mut beside = Vec::new();
-        for nth in (FIRST_SERVER..).take(layout.servers.into()) {
-            let host = Host::new(&format!("behind{nth}"))?;
-            back.attach(&host, "eth0", nth)?;
-            host.ip(&format!("route add default via {}", layout.gateway()))?;
-            behind.push(host);
-            if has(Method::Direct) || has(Method::Tunnel) {
-                beside.push(direct_server(&cluster.lan, &layout, nth, has(Method::Tunnel))?);
+        let has_tunnel = layout.services.iter().any(|(method, _)| *method == Method::Tunnel);
+        let places = layout.services.iter().filter_map(|(method, _)| method.place());
+        let mut hosts: BTreeMap<_, Vec<Host>> = BTreeMap::new();
+        for place in BTreeSet::from_iter(places) {
+            for nth in (place.first()..).take(layout.servers.into()) {
+                let host = Host::new(&format!("{place:?}{nth}").to_lowercase())?;
+                let lan = if place == Place::Behind { &back } else { &cluster.lan };
+                lan.attach(&host, "eth0", nth)?;
+                match place {
+                    Place::Behind => {
+                        host.ip(&format!("route add default via {}", layout.gateway()))
+                            .map(drop)?;
+                    }
+                    Place::Near => {}
+                    Place::WithVip => add_vip(&host, &layout, has_tunnel)?,
+                }
+                hosts.entry(place).or_default().push(host);
             }
         }
         let mut servers = Vec::new();
         for (service, (method, _)) in layout.services.iter().enumerate() {
-            let hosts = match method {
-                Method::Local => &directors,
-                Method::Nat | Method::SourceNat => &behind,
-                Method::Direct | Method::Tunnel => &beside,
-            };
-            for (number, host) in hosts.iter().enumerate() {
+            for (number, host) in
+                method.place().map_or(&directors, |it| &hosts[&it]).iter().enumerate()
+            {
                 servers.push(Server::start(host, number, layout.address(service).port())?);
             }
         }
@@ -130,7 +120,8 @@ impl Site {
             cluster,
             layout,
             holder: 0,
-            is_leasehold: true,
+            system: System::Leasehold,
+            real_hosts: hosts.into_values().flatten().collect(),
             servers,
             sets: 0,
             observer,
@@ -144,7 +135,7 @@ impl Site {
             self.restart_first(Duration::ZERO)?;
         }
         let count = self.layout.balanced().count() * usize::from(self.layout.servers);
-        if self.is_leasehold {
+        if self.is_leasehold() {
             self.cluster.settled_on(INSTANCE, self.holder)?;
             self.cluster.wait_for_real_servers(self.holder, count)?;
         }
@@ -154,7 +145,15 @@ impl Site {
             Some(self.cluster.nodes()[self.holder].port.mac),
             SOON,
         )?;
-        if self.is_leasehold { Ok(()) } else { self.wait_for_ipvs(count) }
+        if matches!(self.system, System::Keepalived) { self.wait_for_ipvs(count) } else { Ok(()) }
+    }
+
+    pub fn is_leasehold(&self) -> bool {
+        matches!(self.system, System::Leasehold)
+    }
+
+    pub fn holder_host(&self) -> &Host {
+        &self.cluster.nodes()[self.holder].host
     }
 
     /// Waits until the first director has ended, and starts it again after `pause`.
@@ -179,18 +178,7 @@ impl Site {
 
     /// A file below the holder's `/proc`.
     pub fn read(&self, file: &str) -> Result<String> {
-        self.cluster.nodes()[self.holder].host.run("cat", &[&format!("/proc/{file}")])
-    }
-
-    /// Removes the first real server of each service from IPVS, and adds it again as the last.
-    pub fn remove_and_add_server(&mut self) -> Result<()> {
-        self.settle()?;
-        for left_out in [1, 0] {
-            self.cluster.apply("toml", &self.layout.document(left_out))?;
-            let each = usize::from(self.layout.servers) - left_out;
-            self.wait_for_ipvs(self.layout.balanced().count() * each)?;
-        }
-        Ok(())
+        self.holder_host().run("cat", &[&format!("/proc/{file}")])
     }
 
     /// The first of 12,500 client ports that the last four calls have not given.
@@ -215,28 +203,39 @@ impl Site {
     /// Injects `fault` into the holder, and waits for the takeover. With `returns`, the holder must be
     /// the first director; it starts again a second after its end, and takes the VIP back.
     pub fn fail(&mut self, fault: Fault, returns: bool, clients: &[Clients]) -> Result<Failover> {
+        let inject = |site: &Site| {
+            if fault == Fault::PowerLoss {
+                // The daemon must not see the first of its two links go.
+                site.cluster.daemon(site.holder)?.signal_tree(Signal::SIGSTOP);
+                site.back.link_down(site.holder_host(), End::Bridge)?;
+            }
+            fault.inject(&site.cluster, INSTANCE, site.holder)
+        };
+        self.observe(inject, returns, clients)
+    }
+
+    fn observe(
+        &mut self,
+        inject: impl FnOnce(&Site) -> Result<()>,
+        returns: bool,
+        clients: &[Clients],
+    ) -> Result<Failover> {
         let vip = self.layout.vip();
-        let former = self.holder;
-        let mac = self.cluster.nodes()[former].port.mac;
+        let mac = self.cluster.nodes()[self.holder].port.mac;
         let observer = self.cluster.lan.observe(&self.observer, &[vip])?;
         observer.wait_for(vip, Some(mac), SOON)?;
         if clients.iter().any(|clients| clients.fates().total().told > 0) {
             return Err(LabError::Argument("a connection broke before the fault".to_owned()));
         }
         let fault_ns = now_ns();
-        if fault == Fault::PowerLoss {
-            // The daemon must not see the first of its two links go.
-            self.cluster.daemon(former)?.signal_tree(Signal::SIGSTOP);
-            self.back.link_down(&self.cluster.nodes()[former].host, End::Bridge)?;
-        }
-        fault.inject(&self.cluster, INSTANCE, former)?;
+        inject(self)?;
+        let next = observer.wait_for_other(vip, mac, 2 * SOON)?.mac;
         clients.iter().try_for_each(Clients::stop_opening)?;
-        let next = observer.wait_for_other(vip, mac, SOON)?.mac;
         let found = self.cluster.nodes().iter().position(|node| node.port.mac == next);
         self.holder = found.ok_or_else(|| LabError::Argument(format!("{next} is no director")))?;
         if returns {
             self.restart_first(Duration::from_secs(1))?;
-            observer.wait_for(vip, Some(mac), SOON)?;
+            observer.wait_for(vip, Some(mac), 2 * SOON)?;
         }
         let seen = observer.stop()?;
         let runs = seen.reply_runs(vip);
@@ -248,43 +247,12 @@ impl Site {
     /// After `quiet`, the servers reply and the idle clients send. Returns each service's fates.
     pub fn exchange(&self, quiet: Duration, clients: &[Clients]) -> Result<Vec<Fates>> {
         std::thread::sleep(quiet);
-        self.servers.iter().try_for_each(Server::reply)?;
-        clients.iter().try_for_each(Clients::send)?;
-        Ok(watch(clients, HANGS_AFTER))
-    }
-
-    /// Sends `count` stray ACKs to a service. Returns how many have made an entry in the holder's IPVS.
-    pub fn flood(&mut self, service: usize, count: u16) -> Result<usize> {
-        let first_port = self.next_ports();
-        ends::send_acks(&self.cluster.client, self.layout.address(service), first_port, count)?;
-        let port = |line: &str| u16::from_str_radix(line.split_whitespace().nth(2)?, 16).ok();
-        let table = self.read("net/ip_vs_conn")?;
-        let ports = table.lines().filter_map(port);
-        Ok(ports.filter(|port| (first_port..first_port + count).contains(port)).count())
+        exchange(&self.servers, clients)
     }
 }
 
-/// Each service's fates, as soon as no connection hangs, or when none has changed for `limit`.
-pub fn watch(clients: &[Clients], limit: Duration) -> Vec<Fates> {
-    let mut hung_before = 0;
-    let mut end_ns = 0;
-    loop {
-        let all = Vec::from_iter(clients.iter().map(Clients::fates));
-        let hung: usize = all.iter().map(|fates| fates.total().hung()).sum();
-        if std::mem::replace(&mut hung_before, hung) != hung {
-            end_ns = now_ns() + nanos(limit);
-        }
-        if hung == 0 || now_ns() >= end_ns {
-            return all;
-        }
-        std::thread::sleep(Duration::from_millis(500));
-    }
-}
-
-/// A real server for DR and TUN, on the clients' network.
-fn direct_server(lan: &Lan, layout: &Layout, nth: u16, has_tunnel: bool) -> Result<Host> {
-    let host = Host::new(&format!("beside{nth}"))?;
-    lan.attach(&host, "eth0", nth)?;
+/// Prepares a real server for DR and TUN.
+fn add_vip(host: &Host, layout: &Layout, has_tunnel: bool) -> Result<()> {
     host.sysctl("net.ipv4.conf.all.arp_ignore", "1")?;
     host.sysctl("net.ipv4.conf.all.arp_announce", "2")?;
     host.add_address("lo", &layout.vip().to_string())?;
@@ -294,5 +262,5 @@ fn direct_server(lan: &Lan, layout: &Layout, nth: u16, has_tunnel: bool) -> Resu
         host.sysctl("net.ipv4.conf.all.rp_filter", "0")?;
         host.sysctl("net.ipv4.conf.tunl0.rp_filter", "0")?;
     }
-    Ok(host)
+    Ok(())
 }

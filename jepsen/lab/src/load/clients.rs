@@ -175,6 +175,9 @@ impl Run {
             other => return Ok(other == Err(Errno::EAGAIN)),
         }
         let now = now_ns();
+        if !self.is_ending {
+            self.tally.note_reply(now);
+        }
         let begun_ns = std::mem::replace(&mut connection.begun_ns, now);
         if std::mem::replace(&mut connection.step, Step::Answered) == Step::Asked {
             self.tally.count(begun_ns).slow += u64::from(now - begun_ns >= SLOW_NS);

@@ -3,7 +3,7 @@
 //! A request is one byte, which names its [`Work`]. So is a reply.
 
 mod clients;
-mod flood;
+pub(crate) mod flood;
 mod server;
 mod tally;
 

@@ -19,6 +19,9 @@ pub struct Tally {
     steps: Vec<Counts>,
     /// The bytes of all replies.
     pub bytes: u64,
+    /// The longest time between two replies.
+    pub pause_ns: u64,
+    replied_ns: Option<u64>,
     /// The CPU time of the clients' thread.
     pub cpu_ns: u64,
 }
@@ -36,6 +39,11 @@ impl Tally {
         }
         self.steps[step].requests += 1;
         &mut self.steps[step]
+    }
+
+    pub(super) fn note_reply(&mut self, now_ns: u64) {
+        let before_ns = self.replied_ns.replace(now_ns).unwrap_or(now_ns);
+        self.pause_ns = self.pause_ns.max(now_ns - before_ns);
     }
 
     /// The requests that began in this time, to a tenth of a second.

@@ -1,6 +1,7 @@
 //! Servers for the lab's hosts: real servers, and the programs that Leasehold is compared with.
 
 pub mod arbiter;
+pub mod download;
 #[cfg(feature = "full")]
 pub mod etcd;
 #[cfg(feature = "full")]

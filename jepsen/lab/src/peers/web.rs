@@ -7,14 +7,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use super::download;
 use crate::{Host, LabError, Result};
 
-const PORT: u16 = 80;
+pub(super) const PORT: u16 = 80;
 
 /// The timeout for reading a request, for connecting and for reading a response.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Answers every request on port 80 of a host with the host's label, until it is dropped.
+/// Answers every request on port 80 of a host with the host's label, until it is dropped. It also serves
+/// a [download](download::Download).
 #[derive(Debug)]
 pub struct Web {
     host: Host,
@@ -47,7 +49,12 @@ fn serve(listener: &TcpListener, name: &str, stop: &AtomicBool) {
 fn answer(mut stream: TcpStream, name: &str) -> std::io::Result<()> {
     stream.set_read_timeout(Some(TIMEOUT))?;
     let mut lines = BufReader::new(&stream).lines();
+    let is_download = lines.next().transpose()?.is_some_and(|line| line == download::REQUEST);
     while lines.next().transpose()?.is_some_and(|line| !line.is_empty()) {}
+    if is_download {
+        std::thread::spawn(move || download::serve(stream));
+        return Ok(());
+    }
     let length = name.len();
     write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{name}")
 }

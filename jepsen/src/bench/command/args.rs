@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use crate::bench::balanced_clients::Before;
-use crate::bench::balancing::{Change, Kind as Forwarding};
-use crate::bench::{Rows, checks, load, migration, overload, pair, real_servers, removal, rolling};
+use crate::bench::{
+    checks, load, migration, open_connections, overload, pair, real_servers, removal, rolling,
+};
 use clap::{Subcommand, ValueEnum};
 use leasehold_lab::cluster::Fault;
 use leasehold_lab::peers::arbiter::Store;
@@ -50,29 +50,15 @@ pub enum Bench {
         #[arg(long, value_parser = fault_named)]
         fault: Vec<Fault>,
     },
-    /// Measure what becomes of waiting clients when their director fails, beside keepalived
+    /// Measure what becomes of the clients of a server on the holder, beside keepalived
     WaitingClients {
-        /// Which tables to measure, comma-separated
-        #[arg(long, value_enum, value_delimiter = ',', default_value = "local,nftables,ipvs")]
-        rows: Vec<Rows>,
-        /// Runs of each local row
         #[arg(long, default_value_t = 3)]
         runs: usize,
     },
-    /// Count the connections that `mh` keeps through a power loss, and the entries of stray ACKs
-    Hashing {
-        /// What happens before the power loss, comma-separated
-        #[arg(long, value_enum, value_delimiter = ',',
-            default_values_t = Before::value_variants().to_vec())]
-        before: Vec<Before>,
-        /// Connections by DR; TUN and NAT get a tenth of them
-        #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u16).range(30..=10_000))]
-        connections: u16,
-    },
-    /// Measure the cost and the speed of tickles with many open connections
+    /// Count the balanced connections that outlive their director, beside keepalived and HAProxy
+    OpenConnections(open_connections::Options),
+    /// Measure the cost and the speed of tickles with many connections to the holder itself
     Connections {
-        #[arg(long, value_enum, default_value = "local")]
-        rows: Rows,
         #[arg(long, value_delimiter = ',', default_value = "0,10000,100000",
             value_parser = clap::value_parser!(u32).range(..=100_000))]
         connections: Vec<u32>,
@@ -241,8 +227,6 @@ pub enum Bench {
         #[arg(long, default_value_t = migration::DIRECTORS_MAX)]
         directors: usize,
     },
-    /// Measure failovers under load, with NAT, DR and TUN forwarding. Needs a kernel with IPVS
-    Balancing(Balancing),
     /// Kill the daemon while it changes 1,000 services, then check the IPVS table. Needs IPVS
     Convergence {
         #[arg(long, default_value_t = 50)]
@@ -283,23 +267,6 @@ pub struct Narrow {
     /// Apply the document through a follower instead of the leader
     #[arg(long)]
     pub(super) at_follower: bool,
-}
-
-#[derive(clap::Args)]
-pub struct Balancing {
-    /// New connections per second
-    #[arg(long, default_value_t = 200)]
-    pub(super) rate: usize,
-    /// Number of runs per change; a row shows the totals and the longest gap
-    #[arg(long, default_value_t = 1)]
-    pub(super) runs: usize,
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "nat,direct,tunnel")]
-    pub(super) forwarding: Vec<Forwarding>,
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "move,drain,stop,upgrade,kill")]
-    pub(super) change: Vec<Change>,
-    /// Measure only with connection sync (true) or only without it (false); default: both
-    #[arg(long)]
-    pub(super) sync: Option<bool>,
 }
 
 fn fault_named(name: &str) -> Result<Fault, String> {

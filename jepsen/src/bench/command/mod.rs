@@ -6,23 +6,19 @@ mod args;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::bench::balanced_clients::{self, Before};
-use crate::bench::balancing::{BalancingCluster, Change, LoadResults as Served};
 use crate::bench::writes::{changes, narrow, upgrade};
 use crate::bench::{
-    Rows, adverts, checks, connections, convergence, crowd, durability, failover, flapping,
-    has_ipvs, headline, idle, interfaces, load, migration, names, overload, pair, quorum, rates,
-    real_servers, removal, renewals, rolling, run_emulated, run_on, spread, steady,
-    waiting_clients, writes,
+    adverts, checks, connections, convergence, crowd, durability, failover, flapping, headline,
+    idle, interfaces, load, migration, open_connections, overload, pair, quorum, rates,
+    real_servers, removal, renewals, rolling, spread, steady, waiting_clients, writes,
 };
 use clap::ValueEnum;
 use leasehold_lab::cluster::Fault;
 use leasehold_lab::peers::arbiter::Store;
-use leasehold_lab::vm::Kernel;
 use leasehold_lab::{LabError, find_binary};
 
 pub use args::Bench;
-use args::{Balancing, Narrow, Pair, Profile};
+use args::{Narrow, Pair, Profile};
 
 /// Runs a benchmark. Returns true if no guarantee was violated.
 pub fn run(bench: Bench) -> Result<bool, LabError> {
@@ -33,10 +29,13 @@ pub fn run(bench: Bench) -> Result<bool, LabError> {
             let faults = if fault.is_empty() { &Fault::ALL[..] } else { &fault };
             print_failover(binary, profile.name(), faults, runs, keepalived)
         }
-        Bench::WaitingClients { rows, runs } => print_waiting_clients(&binary, &rows, runs),
-        Bench::Hashing { before, connections } => print_hashing(&binary, &before, connections),
-        Bench::Connections { rows, connections, moves } => {
-            print_connections(&binary, rows, &connections, moves)
+        Bench::WaitingClients { runs } => {
+            println!("{}", waiting_clients::HEAD);
+            waiting_clients::run(&binary, runs, |row| println!("{row}"))
+        }
+        Bench::OpenConnections(options) => open_connections::run(&binary, &options, print_line),
+        Bench::Connections { connections, moves } => {
+            print_connections(&binary, &connections, moves)
         }
         Bench::RealServers(options) => real_servers::run(&binary, &options, print_line),
         Bench::Soak(options) => real_servers::soak::run(&binary, &options, print_line),
@@ -81,7 +80,6 @@ pub fn run(bench: Bench) -> Result<bool, LabError> {
         }
         Bench::Removal { checkers, rounds } => print_removal(binary, &checkers, rounds),
         Bench::Migration { rounds, directors } => print_migration(binary, directors, rounds),
-        Bench::Balancing(what) => print_balancing(&what),
         Bench::Convergence { rounds } => {
             convergence::run(binary, rounds, |nth, round| println!("round {nth}: {round:?}"))?;
             println!(
@@ -110,45 +108,10 @@ fn print_headline(binary: PathBuf, runs: usize) -> Result<bool, LabError> {
     Ok(print_checks(binary, plan)? && is_exclusive)
 }
 
-fn print_waiting_clients(binary: &Path, tables: &[Rows], runs: usize) -> Result<bool, LabError> {
-    let mut good = true;
-    for rows in tables {
-        good &= match rows {
-            Rows::Local => {
-                println!("{}", waiting_clients::HEAD);
-                waiting_clients::run(binary, runs, |row| println!("{row}"))?
-            }
-            Rows::Ipvs if !has_ipvs() => run_emulated(binary, "waiting-clients --rows=ipvs")?,
-            Rows::Nftables | Rows::Ipvs => balanced_clients::run(binary, *rows, print_line)?,
-        };
-        println!();
-    }
-    Ok(good)
-}
-
-fn print_hashing(binary: &Path, cases: &[Before], count: u16) -> Result<bool, LabError> {
-    if has_ipvs() {
-        return balanced_clients::hashing(binary, cases, count.into(), print_line);
-    }
-    // QEMU is too slow for so many clients: the real servers then fail their checks.
-    let words = format!("hashing --connections={count} --before={}", names(cases));
-    run_on(Kernel::UserMode, binary, &words)
-}
-
-fn print_connections(
-    binary: &Path,
-    rows: Rows,
-    counts: &[u32],
-    moves: usize,
-) -> Result<bool, LabError> {
-    if rows == Rows::Ipvs && !has_ipvs() {
-        let counts = Vec::from_iter(counts.iter().map(u32::to_string)).join(",");
-        let command = format!("connections --rows=ipvs --moves={moves} --connections={counts}");
-        return run_emulated(binary, &command);
-    }
+fn print_connections(binary: &Path, counts: &[u32], moves: usize) -> Result<bool, LabError> {
     println!("{}", connections::HEAD);
     for (count, tickle) in counts.iter().flat_map(|count| [(*count, false), (*count, true)]) {
-        println!("{}", connections::run(binary, rows, count as usize, tickle, moves)?);
+        println!("{}", connections::run(binary, count as usize, tickle, moves)?);
     }
     Ok(true)
 }
@@ -352,39 +315,6 @@ fn print_migration(binary: PathBuf, directors: usize, rounds: usize) -> Result<b
         println!("{row}");
     }
     Ok(all.iter().all(|(_, seen)| seen.is_good()))
-}
-
-/// False if a planned change with connection sync lost a request.
-fn print_balancing(what: &Balancing) -> Result<bool, LabError> {
-    println!(
-        "| forwarding | sync | change | requests | timed out | refused | truncated | longest \
-         gap ms | downloads that survived |\n\
-         | --- | --- | --- | --- | --- | --- | --- | --- | --- |"
-    );
-    let mut is_good = true;
-    for &kind in &what.forwarding {
-        for sync in what.sync.map_or(vec![false, true], |sync| vec![sync]) {
-            let mut site = BalancingCluster::start(kind, sync)?;
-            for &change in &what.change {
-                let mut seen = Served::default();
-                for _ in 0..what.runs {
-                    seen.add(site.measure_change(change, what.rate)?);
-                }
-                is_good &= seen.is_lossless() || !sync || change == Change::Kill;
-                println!(
-                    "| {kind:?} | {sync} | {change:?} | {} | {} | {} | {} | {:.0} | {} of {} |",
-                    seen.requests,
-                    seen.timed_out,
-                    seen.refused,
-                    seen.truncated,
-                    seen.longest_gap_ms,
-                    seen.survived,
-                    seen.downloads
-                );
-            }
-        }
-    }
-    Ok(is_good)
 }
 
 fn print_failover(

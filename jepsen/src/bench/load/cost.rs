@@ -2,7 +2,7 @@
 //!
 //! The clients, the servers and HAProxy share one CPU, and the kernel charges its work on a packet to
 //! the thread that has sent it. So a balancer's share is the time of all these threads, less that of
-//! the same work without a balancer.
+//! the same work without a balancer. The holder's daemon counts too, with all that it does meanwhile.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -24,13 +24,20 @@ const COLUMNS: [(Work, u64); 3] =
     [(Work::ClientCloses, 32), (Work::KeepAlive, 32), (Work::Download, 4)];
 const ROUNDS: usize = 21;
 const TURN: Duration = Duration::from_millis(400);
-const PERCENT_MAX: f64 = 40.0;
+const PERCENT_MAX: f64 = 50.0;
 
 /// Returns whether each of Leasehold's rows meets the goal. HAProxy is always measured.
 pub(super) fn run(binary: &Path, options: &Options, print: impl Fn(&str)) -> Result<bool> {
     let own = options.rows.iter().copied().filter(|row| *row != Balancer::Haproxy);
-    let start = |balancer| Site::start(binary, balancer, options.ipv6, true);
-    let sites: Vec<Site> = own.chain([Balancer::Haproxy]).map(start).collect::<Result<_>>()?;
+    let rows = own.flat_map(|row| [(row, true), (row, false)]).chain([(Balancer::Haproxy, true)]);
+    let mut names = Vec::new();
+    let mut sites = Vec::new();
+    for (balancer, copies) in rows {
+        let site = Site::start(binary, balancer, options.ipv6, true)?;
+        (!copies).then(|| site.stop_copying()).transpose()?;
+        names.push(format!("{}{}", balancer.name(), if copies { "" } else { ", without copying" }));
+        sites.push(site);
+    }
     let rival = sites.last().expect("HAProxy is there");
     let mut alone: [Vec<f64>; 3] = Default::default();
     let mut added = vec![alone.clone(); sites.len()];
@@ -50,11 +57,10 @@ pub(super) fn run(binary: &Path, options: &Options, print: impl Fn(&str)) -> Res
         "| (client and server alone) | ({connection:.0}) | ({request:.1}) | ({megabyte:.0}) | | |"
     ));
     let mut good = true;
-    for (site, [connection, request, megabyte]) in sites.iter().zip(&added) {
+    for ((site, name), [connection, request, megabyte]) in sites.iter().zip(names).zip(&added) {
         let percent = 100.0 * connection / added[added.len() - 1][0];
         let is_good = site.cluster().map(|_| percent <= PERCENT_MAX);
         good &= is_good != Some(false);
-        let name = site.balancer.name();
         let verdict = is_good.map_or("", verdict);
         print(&format!(
             "| {name} | {connection:.0} | {request:.1} | {megabyte:.0} | {percent:.0} | {verdict} |"
@@ -65,11 +71,9 @@ pub(super) fn run(binary: &Path, options: &Options, print: impl Fn(&str)) -> Res
 
 /// The microseconds of CPU time for each request, or for each megabyte of a download.
 fn micros(site: &Site, to: SocketAddr, (work, count): (Work, u64)) -> Result<f64> {
-    let haproxy = site.cluster().is_none().then(|| site.process()).transpose()?;
-    let used_ns = || {
-        thread_cpu_ns(std::process::id() as i32, Server::THREAD)
-            + haproxy.map_or(0, |process| thread_cpu_ns(process.pid(), ""))
-    };
+    let balancer = site.process()?.pid();
+    let used_ns =
+        || thread_cpu_ns(std::process::id() as i32, Server::THREAD) + thread_cpu_ns(balancer, "");
     let before = used_ns();
     let clients = site.clients(to, work, Pace::AtOnce(count))?;
     wait_out(TURN)?;

@@ -65,7 +65,7 @@ impl Network {
 }
 
 impl Site {
-    /// Returns once the balancer serves. A site that `is_pinned` has only one director.
+    /// Returns once the balancer serves. A site that `is_pinned` has two directors, and no third voter.
     pub(super) fn start(
         binary: &Path,
         balancer: Balancer,
@@ -88,7 +88,7 @@ impl Site {
             is_pinned.then(|| load::pin(process.pid())).transpose()?;
             Front::Haproxy { process: Box::new(process), lan: Box::new(lan), client }
         } else {
-            let directors = if is_pinned { 1 } else { plan.directors };
+            let directors = if is_pinned { 2 } else { plan.directors };
             Front::Leasehold(Box::new(Cluster::start(&Plan { directors, ..plan })?))
         };
         let back =
@@ -123,6 +123,15 @@ impl Site {
         let site = Site { balancer, service, real_servers, is_pinned, front, _back: back };
         until("a reply through the balancer", SOON, || site.is_served().then_some(()))?;
         Ok(site)
+    }
+
+    /// Switches `keep_connections` off.
+    pub(super) fn stop_copying(&self) -> Result<()> {
+        let Some(cluster) = self.cluster() else { return Ok(()) };
+        let text = cluster.cli(0, &["export"])?;
+        let off =
+            text.replace("[[virtual_server]]\n", "[[virtual_server]]\nkeep_connections = false\n");
+        cluster.apply("toml", &off).map(drop)
     }
 
     fn is_served(&self) -> bool {

@@ -128,15 +128,7 @@ pub(crate) enum Check {
 impl Check {
     /// The first form that `binary` accepts.
     pub(crate) fn known_to(binary: &Path, host: &Host) -> Result<Check> {
-        let directory = Scratch::new()?;
-        let file = directory.join("check.toml");
-        let validate = |check: Check| {
-            let vip = IpAddr::from([192, 0, 2, 1]);
-            let text = leasehold_lab::cluster::instance("VI_1", 1, &[vip])
-                + &check.virtual_server((vip, 80).into(), &[([192, 0, 2, 2], 80).into()], "");
-            std::fs::write(&file, text).map_err(failed("writing a configuration"))?;
-            host.run(&binary.to_string_lossy(), &["check", &file.to_string_lossy()]).map(|_| check)
-        };
+        let validate = |check| accepts(binary, host, check, "").map(|()| check);
         validate(Check::OfVirtualServer).or_else(|_| validate(Check::OfEachRealServer))
     }
 
@@ -159,6 +151,17 @@ impl Check {
              real_server = [{entries}]\n"
         )
     }
+}
+
+/// Succeeds if `binary` accepts a virtual server with this check and these `settings`.
+pub(crate) fn accepts(binary: &Path, host: &Host, check: Check, settings: &str) -> Result<()> {
+    let directory = Scratch::new()?;
+    let file = directory.join("check.toml");
+    let vip = IpAddr::from([192, 0, 2, 1]);
+    let text = leasehold_lab::cluster::instance("VI_1", 1, &[vip])
+        + &check.virtual_server((vip, 80).into(), &[([192, 0, 2, 2], 80).into()], settings);
+    std::fs::write(&file, text).map_err(failed("writing a configuration"))?;
+    host.run(&binary.to_string_lossy(), &["check", &file.to_string_lossy()]).map(drop)
 }
 
 /// The address of `host` that has the family of `vip`.

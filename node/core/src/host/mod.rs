@@ -1,9 +1,9 @@
 //! What a member does on its own host: it serves VIPs, watches its network and its services, and
 //! runs notifications.
 
-pub mod catch_up;
 pub mod check_certificates;
 pub mod client_probes;
+pub mod copies;
 pub mod departures;
 pub mod displacements;
 pub mod gateways;

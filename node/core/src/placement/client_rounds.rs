@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use leasehold_model::{Backoff, Code, Condition, GroupId, NodeId, Severity, TrackedItem};
+use leasehold_model::{Backoff, Code, Condition, GroupId, NodeId, Problem, Severity, TrackedItem};
 use leasehold_raft_core::state::{ClientRecord, ClientRecords};
 
 use super::board::Board;
@@ -27,6 +27,12 @@ fn record_of<'a>(members: &[Director<'a>], slot: &PlacementSlot<'a>) -> Cow<'a, 
     Cow::Borrowed(stored)
 }
 
+impl PlacementSlot<'_> {
+    pub(super) fn has_client_check(&self) -> bool {
+        self.members.iter().any(|(_, instance)| instance.client_check.is_some())
+    }
+}
+
 /// The condition of a standby that has lost the group in the latest round.
 pub(super) fn recent_failure<'a>(
     members: &[Director<'a>],
@@ -36,8 +42,19 @@ pub(super) fn recent_failure<'a>(
     let has_failed = slot.holder != Some(node)
         && slot.client_check_failures.contains(&node)
         && record_of(members, slot).failed.contains(&node);
-    let why = "the client check failed when it last held the instance";
-    has_failed.then(|| Condition::new(Code::ClientCheckFailedBefore, why))
+    let (instance, _) = slot.members.first().filter(|_| has_failed)?;
+    let why = match slot.has_client_check() {
+        true => "the client check failed when it last held the instance".into(),
+        false => Problem::new(
+            "its firewall dropped the balanced connections when it last held the instance",
+            format!(
+                "let it forward them, as `leasehold doctor` there says, try it with `leasehold move \
+                 {instance} --to {}`, and then run `leasehold unpin {instance}`",
+                Director::name_of(members, node)
+            ),
+        ),
+    };
+    Some(Condition::new(Code::ClientCheckFailedBefore, why))
 }
 
 /// Whether an item that the group tracks fails on the director, or has only just changed its result.
@@ -152,7 +169,11 @@ impl Board<'_> {
     }
 
     /// The best standby that `among` accepts, and on which clients might be served.
-    fn best_helper(&self, index: usize, among: impl Fn(NodeId, &Rank) -> bool) -> Option<NodeId> {
+    pub(super) fn best_helper(
+        &self,
+        index: usize,
+        among: impl Fn(NodeId, &Rank) -> bool,
+    ) -> Option<NodeId> {
         self.best(index, |node, rank| {
             self.slots[index].holder != Some(node)
                 && among(node, rank)

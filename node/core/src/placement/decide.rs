@@ -33,6 +33,8 @@ pub(super) enum Awaited {
     RealServers,
     /// The next holder's finding the real servers that are down, which may end the wait early.
     FailedServers,
+    /// The next holder's copy of the connections, which may end the wait early.
+    Copy,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -105,7 +107,7 @@ pub(super) struct Round<'a> {
     pub(super) board: Board<'a>,
     pub(super) placer: &'a Placer,
     pub(super) now: BootNanos,
-    waits: BTreeMap<GroupId, Wait>,
+    pub(super) waits: BTreeMap<GroupId, Wait>,
 }
 
 impl Round<'_> {
@@ -150,7 +152,7 @@ impl Round<'_> {
             let best = board.best(index, |_, rival| own.cannot_serve || rival.is_ready());
             return match best {
                 Some(to) if cause == Cause::Drained && !own.cannot_serve => {
-                    self.move_once_checked(slot, to, cause)
+                    self.move_once_copied(slot, to, cause)
                 }
                 Some(to) => Ruling::Move { to, cause },
                 None => Ruling::Stay(Stay::NoSuccessor),
@@ -166,8 +168,11 @@ impl Round<'_> {
         if let Some(to) = healthier {
             self.move_once_checked(slot, to, Cause::Unserviceable)
         } else if let Some(to) = pin.filter(|pin| *pin != holder) {
-            self.move_once_checked(slot, to, Cause::Moved)
-        } else if let Some(to) = board.replacement_for_clients(index, &own) {
+            self.move_once_copied(slot, to, Cause::Moved)
+        } else if let Some(to) = board
+            .replacement_for_clients(index, &own)
+            .or_else(|| board.replacement_for_firewall(index))
+        {
             self.move_once_checked(slot, to, Cause::ClientCheckFailed)
         } else {
             self.preempt(index, slot, &own, pin.is_some())
@@ -208,10 +213,12 @@ impl Round<'_> {
             (Some(to), _) => {
                 let is_favoured =
                     self.board.rank(index, to).is_some_and(|rival| rival.is_favoured_over(own));
+                if is_favoured {
+                    return self.move_once_checked(slot, to, Cause::Preempted);
+                }
                 let due = self.due(slot, to, preempt_delay(slot));
-                let wait =
-                    if is_favoured { None } else { self.wait_for_failed_servers(index, to, due) };
-                wait.unwrap_or_else(|| self.move_once_checked(slot, to, Cause::Preempted))
+                let wait = self.wait_for_failed_servers(index, to, due);
+                wait.unwrap_or_else(|| self.move_once_copied(slot, to, Cause::Preempted))
             }
             (None, Some(at)) => Ruling::WaitUntil(at, Awaited::Delay),
             (None, None) => Ruling::Stay(Stay::Settled(hindered)),
@@ -280,7 +287,7 @@ impl Round<'_> {
             }
         }
         let Some((_, index, to)) = best else { return next };
-        Some((index, self.move_once_checked(&self.board.slots[index], to, Cause::Balanced)))
+        Some((index, self.move_once_copied(&self.board.slots[index], to, Cause::Balanced)))
     }
 
     /// When each holder's load counts for balancing. A group that has just been repaired goes to the

@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_model::{BootNanos, Code, Down, GroupId, MemberReport, NodeId, Role, Severity};
+use leasehold_model::{
+    BootNanos, Code, CopyState, Down, GroupId, MemberReport, NodeId, Role, Severity,
+};
 use leasehold_raft_core::state::State;
 use serde::{Deserialize, Serialize};
 
@@ -42,6 +44,9 @@ pub struct FailoverPreview {
     pub priority_deltas: BTreeMap<String, BTreeMap<String, i16>>,
     /// The failed real servers of each director that has some.
     pub real_servers_down: BTreeMap<String, Down>,
+    /// How far the other directors' copies of the connections are, and for which groups.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub copies: Vec<(BTreeMap<String, CopyState>, BTreeSet<GroupId>)>,
 }
 
 /// What would happen to a group if its holder failed.
@@ -123,6 +128,7 @@ impl FailoverPreview {
             real_servers_down: by_member(directors, |report| {
                 report.down.clone().filter(|down| down.count() > 0)
             }),
+            copies: directors.iter().filter_map(|holder| copies(holder, directors)).collect(),
             checking: checking(state, directors),
             unreached_voters: unreached_voters(directors),
             moving: has_pending_move(board),
@@ -133,6 +139,13 @@ impl FailoverPreview {
     pub fn successor_if_stopped(&self, group: GroupId) -> Option<String> {
         let mut all = self.successors_if_stopped.iter();
         all.find(|(_, groups)| groups.contains(&group)).map(|(name, _)| name.clone())
+    }
+
+    /// Empty if the group's connections are not copied.
+    #[must_use]
+    pub fn copies_of(&self, group: GroupId) -> BTreeMap<String, CopyState> {
+        let found = self.copies.iter().find(|(_, groups)| groups.contains(&group));
+        found.map(|(states, _)| states.clone()).unwrap_or_default()
     }
 
     #[must_use]
@@ -165,6 +178,16 @@ fn by_member<T>(
 ) -> BTreeMap<String, T> {
     let entry = |member: &Director<'_>| Some((member.name.to_owned(), read(member.report?)?));
     members.iter().filter_map(entry).collect()
+}
+
+fn copies(
+    holder: &Director<'_>,
+    members: &[Director<'_>],
+) -> Option<(BTreeMap<String, CopyState>, BTreeSet<GroupId>)> {
+    let report = holder.report?.copies.as_ref()?;
+    let standbys = members.iter().filter(|it| it.role == Role::Director && it.node != holder.node);
+    let states = standbys.map(|it| (it.name.to_owned(), report.state_of(it.node, it.incarnation)));
+    Some((states.collect(), report.groups.clone()))
 }
 
 fn checking(state: &State, directors: &[Director<'_>]) -> BTreeSet<NodeId> {

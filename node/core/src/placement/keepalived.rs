@@ -91,6 +91,7 @@ mod tests {
             node: NodeId(1),
             name: "ds1",
             role: Role::Director,
+            incarnation: 0,
             drained: false,
             votes: true,
             may_claim: false,

@@ -23,11 +23,13 @@ mod clients;
 mod cloud;
 mod common_failures;
 mod compare;
+mod copies;
 mod decide;
 mod explain;
 mod failed_servers;
 mod failover_preview;
 mod forecast;
+mod forwarding;
 mod keepalived;
 mod pin;
 mod placer;
@@ -72,6 +74,7 @@ pub struct Director<'a> {
     pub node: NodeId,
     pub name: &'a str,
     pub role: Role,
+    pub incarnation: u64,
     pub drained: bool,
     pub votes: bool,
     /// It may claim the spare vote of an armed pair.

@@ -17,6 +17,11 @@ pub const PREFLIGHT_CHECK_WITHIN: Duration = Duration::from_secs(10);
 /// The longest wait for a director's preflight. It exceeds the sum of the three times above.
 pub const PREFLIGHT_WITHIN: Duration = Duration::from_secs(20);
 
+/// The longest waits for the next holder's copy of the connections: of a `move`, a `drain` or a stop,
+/// and of a move that nobody waits for.
+pub const COPIED_FOR_MOVE_WITHIN: Duration = Duration::from_secs(2);
+pub const COPIED_FOR_FAILBACK_WITHIN: Duration = Duration::from_secs(30);
+
 /// How long a director must have been eligible before groups move to it just to balance the load.
 /// The delay keeps VIPs away from a flapping director.
 pub const BALANCE_AFTER: Duration = Duration::from_secs(10);
@@ -269,6 +274,8 @@ mod tests {
             format!("at most {} s", s(CHECKED_WITHIN)),
             format!("admitted less than {} s ago", s(JOINS_WITHIN)),
             format!("eligible for {} s", s(BALANCE_AFTER)),
+            format!("wait up to {} s for that copy", s(COPIED_FOR_MOVE_WITHIN)),
+            format!("a balancing move up to {} s", s(COPIED_FOR_FAILBACK_WITHIN)),
             format!("{} ms after the holder's failure", FAILURE_SHOWS_WITHIN.as_millis()),
             format!("{} s after the other director's", RECOVERY_SHOWS_WITHIN.as_secs_f64()),
             format!("stays free for {} s", s(YIELD_SETTLES)),

@@ -27,6 +27,7 @@ pub(super) struct Wait {
     /// The revision at which the wait began. Later revisions are ignored, so that a stream of
     /// changes can't postpone the decision.
     revision: Revision,
+    pub(super) since: BootNanos,
     pub(super) until: BootNanos,
 }
 
@@ -47,7 +48,7 @@ impl Wait {
         // A move to another director than before continues the wait.
         match before.filter(|before| discriminant(&before.decision) == discriminant(&decision)) {
             Some(same_kind) => Self { decision, ..*same_kind },
-            None => Self { decision, revision, until: now.after(limit) },
+            None => Self { decision, revision, since: now, until: now.after(limit) },
         }
     }
 

@@ -32,19 +32,19 @@ use crate::support::on_demand::OnDemand;
 /// writer exits.
 #[derive(Default)]
 pub(super) struct Channels {
-    /// lease → kernel, services, tickles: the desired state of the kernel.
+    /// lease → kernel, services, connections, tickles: the desired state of the kernel.
     pub(super) desired: Latest<Desired>,
     /// lease → all: the open leases and their deadlines.
     pub(super) open: Latest<OpenLeases>,
-    /// services → kernel, tickles: the serial number of the last `desired` whose services are in the kernel.
+    /// services → kernel: the serial number of the last `desired` whose services are in the kernel.
     pub(super) services_ready: Latest<u64>,
     /// connectivity → kernel: the VIPs that no other cluster serves.
     pub(super) clearance: Latest<Clearance>,
     /// kernel → lease, services: the serial number of the last `desired` whose addresses are bound.
     pub(super) programmed: Latest<u64>,
-    /// lease → handover: the groups whose IPVS connections must be sent to the next holder.
+    /// lease → connections: the groups whose releases wait for their last changes to be sent.
     pub(super) handover: Latest<Handover>,
-    /// handover → lease: the serial number of the last completed `handover`.
+    /// connections → lease: the serial number of the last completed `handover`.
     pub(super) handed_over: Latest<u64>,
     /// kernel → notify: the groups that may have an address bound.
     pub(super) bound: Latest<BTreeSet<GroupId>>,

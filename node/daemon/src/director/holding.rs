@@ -1,10 +1,11 @@
 //! Tells, at the moment of asking, whether this director serves a group.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{Epoch, GroupId};
-use leasehold_node_core::lease::member::OpenLeases;
+use leasehold_node_core::lease::member::{Desired, OpenLeases};
 use tokio::sync::watch;
 use tokio::sync::watch::error::RecvError;
 
@@ -21,6 +22,19 @@ impl Holding {
         let lease = *self.open.borrow().get(&group)?;
         let is_taken = self.taken.borrow().get(&group) == Some(&lease.epoch);
         (is_taken && boot_now() < lease.until).then_some(lease.epoch)
+    }
+
+    /// The interface of a VIP of `group`, if this director serves it.
+    pub(crate) fn interface(
+        &self,
+        desired: &watch::Receiver<Desired>,
+        group: GroupId,
+        vip: IpAddr,
+    ) -> Option<String> {
+        self.epoch(group)?;
+        let plans = desired.borrow().open.clone();
+        let binding = plans.get(&group)?.bindings.iter().find(|binding| binding.address == vip)?;
+        Some(binding.interface.clone())
     }
 
     pub(crate) async fn changed(&mut self) -> Result<(), RecvError> {

@@ -13,7 +13,6 @@ pub(crate) mod health;
 pub(crate) mod lease;
 
 pub mod guard;
-pub(crate) mod handover;
 pub mod kernel;
 pub(crate) mod notify;
 pub(crate) mod own_real_servers;
@@ -22,6 +21,7 @@ pub(crate) mod tracking;
 pub(crate) mod vrrp;
 
 pub(crate) mod adverts;
+pub(crate) mod connections;
 pub mod leftovers;
 pub(crate) mod tickles;
 

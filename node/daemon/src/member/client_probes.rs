@@ -105,7 +105,6 @@ pub(crate) async fn preflight(
             (before.instances.get(name), instance.client_probe())
             && old.client_endpoint() != instance.client_endpoint()
             && old.vips().any(|vip| vip.address == service.ip())
-            && !before.is_balanced_on_standbys(service)
         {
             tries.push(async move {
                 exit_to(client.addresses.handle(), service.ip()).await?;

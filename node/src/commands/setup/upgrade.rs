@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use leasehold_daemon::support::out;
 use leasehold_node_core::observability::status::Readiness;
+use leasehold_node_core::placement::timers::COPIED_FOR_FAILBACK_WITHIN;
 use leasehold_node_core::setup::upgrade::{Plan, Step, Turn, plan};
 use leasehold_node_core::setup::{Host, Origin};
 
@@ -114,6 +115,10 @@ fn take(steps: Vec<Step>, remote: &mut Remote, timeout: Duration) -> anyhow::Res
                 }
             }
             Step::AwaitConsent(unit) => {
+                let request = Request::MissingCopy(unit.clone());
+                if let Some(why) = remote.wait(&request, timeout.min(COPIED_FOR_FAILBACK_WITHIN))? {
+                    out::note(&format!("some connections may break: {why}"));
+                }
                 if let Some(why) = remote.wait(&Request::ObjectionToStop(unit), timeout)? {
                     bail!("it is not upgraded, since {why}; repair that, or add --accept-outage");
                 }

@@ -225,6 +225,10 @@ codes! {
     VipCannotReachServer, "vip_cannot_reach_server", Warning, [],
         "give the instance a VIP on that server's network and name it in `source_nat`, or route \
          the VIP from the server through the directors, or set `source_nat = true`";
+    ConnectionsNotCopied, "connections_not_copied", Warning, [],
+        "check that director's load, and that the holder reaches its port over TCP";
+    CopyingPrevented, "copying_prevented", Notice, [],
+        "remove the cause, or set `keep_connections = false` for all virtual servers";
     ConntrackFull, "conntrack_full", Warning, [],
         "raise net.netfilter.nf_conntrack_max, or shorten the timeouts";
     SourcePortsLow, "source_ports_low", Warning, [],

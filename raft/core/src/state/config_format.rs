@@ -125,7 +125,7 @@ structs! {
         service, protocol, instance, lb_algo, lb_kind, flags, ops, persistence, virtualhost, alpha,
         omega, inhibit_on_failure, quorum, hysteresis, quorum_up, quorum_down, ha_suspend,
         smtp_alert, damping, sorry_server, real_servers, source_nat, extra_ports, extra_protocols,
-        check, end_connections,
+        check, end_connections, keep_connections: 13 if !keep_connections,
     }
     PortRange { first, last }
     Tunnel { kind, checksum }

@@ -6,7 +6,6 @@
 
 mod choice;
 mod contents;
-mod early_replies;
 mod persistence;
 mod ruleset;
 mod service_chains;
@@ -15,19 +14,20 @@ mod unservable;
 use leasehold_model::Family;
 
 pub use contents::{Change, Contents};
+pub use persistence::{Tags, client_set};
 pub use ruleset::{Ruleset, reload_table};
 pub use service_chains::counted_server;
 pub use unservable::{Unservable, refused, unservable};
 
 /// The name of the network header.
-pub(super) fn header(family: Family) -> &'static str {
+pub(crate) fn header(family: Family) -> &'static str {
     match family {
         Family::Inet => "ip",
         Family::Inet6 => "ip6",
     }
 }
 
-pub(super) fn set(items: impl IntoIterator<Item = impl ToString>) -> String {
+pub(crate) fn set(items: impl IntoIterator<Item = impl ToString>) -> String {
     let items: Vec<_> = items.into_iter().map(|item| item.to_string()).collect();
     format!("{{ {} }}", items.join(", "))
 }

@@ -43,14 +43,19 @@ pub(super) fn hashed_source(family: Family, persistence: Option<&Stickiness>) ->
 }
 
 /// The tags of a service's usable real servers.
-pub(super) type Tags = BTreeMap<SocketAddr, u32>;
+pub type Tags = BTreeMap<SocketAddr, u32>;
 
-/// Adds a service's set, and returns its name. It does not depend on the settings, so a change of them keeps the
+/// The name of a service's set. It does not depend on the settings, so a change of them keeps the
 /// clients.
+#[must_use]
+pub fn client_set(key: Key) -> String {
+    format!("clients-{}-{}", header(key.family()), fnv1a(&key.to_string()) % SETS)
+}
+
+/// Adds a service's set, and returns its name.
 pub(super) fn add_set(key: Key, contents: &mut Contents) -> String {
-    let family = key.family();
-    let name = format!("clients-{}-{}", header(family), fnv1a(&key.to_string()) % SETS);
-    let address = if family == Family::Inet { "ipv4_addr" } else { "ipv6_addr" };
+    let name = client_set(key);
+    let address = if key.family() == Family::Inet { "ipv4_addr" } else { "ipv6_addr" };
     let body = format!("type {address} . mark\nsize {CLIENTS_MAX}\nflags dynamic,timeout");
     contents.add_object("set", &name, body);
     name

@@ -3,11 +3,10 @@
 //! A standby has the chains of its services too, but no packet reaches them. So a takeover only
 //! writes the rules that lead to them, and conntrack is running already.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use leasehold_model::{Family, GroupId, PortSet};
+use leasehold_model::{Family, PortSet};
 
-use super::early_replies::{self, List};
 use super::persistence::Tags;
 use super::service_chains::{self, are_same, chain_name};
 use super::{Change, Contents, header, unservable};
@@ -26,7 +25,6 @@ pub struct Ruleset {
     services: Table,
     /// The chains that lead packets to the services.
     shared: Contents,
-    lists: BTreeMap<List, Contents>,
     /// Of the services with persistence.
     tags: BTreeMap<Key, Tags>,
     last_tag: u32,
@@ -46,7 +44,6 @@ impl Ruleset {
     pub fn update(&mut self, changed: Vec<(Key, Option<Service>)>) -> Change {
         let [mut before, mut after] = [Contents::default(), Contents::default()];
         let mut is_shared_stale = false;
-        let mut stale_lists = BTreeSet::new();
         for (key, new) in changed {
             let old = match new.filter(|service| unservable(&key, service).is_none()) {
                 Some(service) => self.services.insert(key, service),
@@ -56,24 +53,11 @@ impl Ruleset {
             let old = old.as_ref();
             let new = self.services.get(&key);
             let tags = self.tags.get(&key);
-            is_shared_stale |= old.map(|it| role(key, it)) != new.map(|it| role(key, it));
-            if !old.zip(new).is_some_and(|(a, b)| early_replies::are_same(a, b)) {
-                stale_lists.extend(old.into_iter().chain(new).filter_map(|it| List::of(key, it)));
-            }
+            is_shared_stale |= old.map(|it| entrance(key, it)) != new.map(|it| entrance(key, it));
             if old_tags.as_ref() != tags || !old.zip(new).is_some_and(|(a, b)| are_same(a, b)) {
                 let contents = |service, tags| service_chains::contents(key, service, tags);
                 before.append(old.map(|old| contents(old, old_tags.as_ref())).unwrap_or_default());
                 after.append(new.map(|new| contents(new, tags)).unwrap_or_default());
-            }
-        }
-        if !stale_lists.is_empty() {
-            stale_lists
-                .iter()
-                .filter_map(|it| self.lists.remove(it))
-                .for_each(|it| before.append(it));
-            for (list, contents) in early_replies::lists(&self.services, &stale_lists) {
-                after.append(contents.clone());
-                self.lists.insert(list, contents);
             }
         }
         if is_shared_stale {
@@ -106,11 +90,16 @@ impl Ruleset {
         &self.services
     }
 
+    /// The tags of the services with persistence.
+    #[must_use]
+    pub fn tags(&self) -> &BTreeMap<Key, Tags> {
+        &self.tags
+    }
+
     /// The whole table; empty without services.
     #[must_use]
     pub fn contents(&self) -> Contents {
         let mut contents = self.shared.clone();
-        self.lists.values().for_each(|list| contents.append(list.clone()));
         for (key, service) in &self.services {
             contents.append(service_chains::contents(*key, service, self.tags.get(key)));
         }
@@ -139,11 +128,6 @@ fn entrance(key: Key, service: &Service) -> Option<PortSet> {
     if service.is_standby { None } else { service.ports(key) }
 }
 
-/// All that the [`shared_chains`] use of a service.
-fn role(key: Key, service: &Service) -> (Option<PortSet>, Option<GroupId>) {
-    (entrance(key, service), service.awaits_clients.then_some(service.group))
-}
-
 fn shared_chains(services: &Table) -> Contents {
     let mut contents = Contents::default();
     if services.is_empty() {
@@ -167,6 +151,5 @@ fn shared_chains(services: &Table) -> Contents {
         [Family::Inet, Family::Inet6].map(header).map(|ip| format!("dnat {ip} to {ip} daddr"));
     let hook = format!("nat hook prerouting priority {LAST_PRIORITY}");
     contents.add_base_chain("untranslated", &hook, keep.into());
-    early_replies::add_hook(services, &mut contents);
     contents
 }

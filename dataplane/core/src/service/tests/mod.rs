@@ -6,7 +6,6 @@ mod failed;
 mod host_sysctl;
 mod nft;
 mod refusals;
-mod sync;
 mod takeovers;
 mod wanted;
 

@@ -104,17 +104,6 @@ fn no_packet_meets_a_long_chain() {
 }
 
 #[test]
-fn only_a_service_that_awaits_its_clients_drops_the_early_replies_of_its_servers() {
-    let mut table = nat(&[("10.1.0.1:80", 1)]);
-    assert!(!script(&table).contains("hook forward"));
-    table.values_mut().for_each(|service| service.awaits_clients = true);
-    let script = script(&table);
-    let (_, rest) = script.split_once("ct state new tcp flags & syn == 0 jump ").expect(&script);
-    let list = rest.lines().next().expect("a name");
-    assert!(script.contains(&format!("{list} {{\nip saddr . tcp sport {{ 10.1.0.1 . 80 }} drop")));
-}
-
-#[test]
 fn an_unsupported_service_is_reported_and_left_out() {
     let mut table = nat(&[("10.1.0.1:80", 1)]);
     let of = |table: &Table| table.iter().find_map(|(key, service)| unservable(key, service));
@@ -140,14 +129,13 @@ fn a_drain_among_a_thousand_services_changes_one_chain() {
 
 #[test]
 fn a_takeover_changes_only_the_chains_that_lead_to_the_services() {
-    let mut held = many(1000);
+    let held = many(1000);
     let mut standby = held.clone();
-    held.values_mut().for_each(|service| service.awaits_clients = true);
     standby.values_mut().for_each(crate::service::Service::stand_by);
     let mut ruleset = Ruleset::of(&standby);
     assert!(!ruleset.contents().script("t").contains("goto s-t"));
     let change = ruleset.update(held.iter().map(|(key, it)| (*key, Some(it.clone()))).collect());
-    assert_eq!(change.chains(), [("early-replies", 16), ("services", 1)].into());
+    assert_eq!(change.chains(), [("services", 1)].into());
     assert_eq!(ruleset.contents(), Ruleset::of(&held).contents());
 }
 

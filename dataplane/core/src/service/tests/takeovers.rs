@@ -12,12 +12,12 @@ fn services(lb_algo: Scheduler, protocol: Protocol) -> Table {
 
 fn taken_at(second: u64) -> Takeovers {
     let mut takeovers = Takeovers::default();
-    takeovers.handle_lease(GroupId(1), Some(Epoch(1)), seconds(second));
+    takeovers.handle_lease(GroupId(1), Some(Epoch(1)), false, seconds(second));
     takeovers
 }
 
 #[test]
-fn each_takeover_switches_sloppy_tcp_on_for_a_minute() {
+fn each_takeover_without_a_copy_switches_sloppy_tcp_on_for_a_minute() {
     let table = services(Scheduler::Mh, Protocol::Tcp);
     let mut takeovers = Takeovers::default();
     for (second, epoch, until) in [
@@ -29,8 +29,8 @@ fn each_takeover_switches_sloppy_tcp_on_for_a_minute() {
         (91, None, None),
         (92, Some(2), Some(152)),
     ] {
-        takeovers.handle_lease(GroupId(1), epoch.map(Epoch), seconds(second));
-        let found = takeovers.sloppy_tcp_until(&table, seconds(second));
+        takeovers.handle_lease(GroupId(1), epoch.map(Epoch), false, seconds(second));
+        let found = takeovers.sloppy_tcp_until(&table, true, seconds(second));
         assert_eq!(found, until.map(seconds), "at {second} s");
     }
 }
@@ -38,17 +38,19 @@ fn each_takeover_switches_sloppy_tcp_on_for_a_minute() {
 #[test]
 fn only_tcp_with_mh_needs_sloppy_tcp() {
     for table in [services(Scheduler::Rr, Protocol::Tcp), services(Scheduler::Mh, Protocol::Udp)] {
-        assert_eq!(taken_at(0).sloppy_tcp_until(&table, seconds(0)), None);
+        assert_eq!(taken_at(0).sloppy_tcp_until(&table, true, seconds(0)), None);
     }
 }
 
 #[test]
-fn a_tcp_service_awaits_its_clients_for_five_seconds_after_the_takeover() {
-    for (protocol, second, until) in
-        [(Protocol::Tcp, 14, Some(15)), (Protocol::Tcp, 15, None), (Protocol::Udp, 10, None)]
+fn a_copy_spares_the_host_sloppy_tcp_if_the_service_and_the_host_use_it() {
+    let mut takeovers = Takeovers::default();
+    takeovers.handle_lease(GroupId(1), Some(Epoch(1)), true, seconds(0));
+    let mut table = services(Scheduler::Mh, Protocol::Tcp);
+    for (is_kept, can_write, is_sloppy) in
+        [(true, true, false), (true, false, true), (false, true, true)]
     {
-        let mut table = services(Scheduler::Rr, protocol);
-        assert_eq!(taken_at(10).await_clients(&mut table, seconds(second)), until.map(seconds));
-        assert!(table.values().all(|service| service.awaits_clients == until.is_some()));
+        table.values_mut().for_each(|service| service.keeps_connections = is_kept);
+        assert_eq!(takeovers.sloppy_tcp_until(&table, can_write, seconds(0)).is_some(), is_sloppy);
     }
 }

@@ -36,12 +36,6 @@ pub(crate) fn located_nftables_errors(
 impl Check {
     pub(super) fn nftables(&mut self, config: &Config) {
         self.at("global", |check| {
-            if config.global.lvs_sync_daemon.is_some() {
-                check.refuse(
-                    "lvs_sync_daemon",
-                    "lvs_sync_daemon is set, but only IPVS can synchronise connections".to_owned(),
-                );
-            }
             if config.global.lvs_timeouts.is_some() {
                 let message = "lvs_timeouts has no effect with nftables";
                 let hint = "set the conntrack timeouts instead, such as \

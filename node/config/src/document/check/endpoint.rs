@@ -1,6 +1,6 @@
 //! Validates tracked endpoints and client checks.
 
-use leasehold_model::{CheckKind, Config, Instance, SecretUrl, TlsCheck, TrackEndpoint, Url};
+use leasehold_model::{CheckKind, Instance, SecretUrl, TlsCheck, TrackEndpoint, Url};
 
 use super::Check;
 use crate::document::checks::CONNECT_TIMEOUT_MS;
@@ -21,7 +21,7 @@ impl Check {
         }
     }
 
-    pub(super) fn client_check(&mut self, config: &Config, instance: &Instance) {
+    pub(super) fn client_check(&mut self, instance: &Instance) {
         let Some(endpoint) = instance.client_endpoint() else {
             return self.error("client_check needs a VIP", "add virtual_ipaddress, or remove it");
         };
@@ -37,10 +37,6 @@ impl Check {
             Some(vip) if instance.zoned(vip).zone != 0 => self.error(
                 format!("client_check can't check the link-local address {address}"),
                 "write a URL with another VIP",
-            ),
-            Some(_) if config.is_balanced_on_standbys(service) => self.warn(
-                format!("with lvs_sync_daemon, only a witness can check {service}"),
-                "a failure is then a warning, and moves nothing",
             ),
             Some(_) => {}
         }

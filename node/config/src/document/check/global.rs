@@ -65,18 +65,9 @@ impl Check {
     }
 
     fn sync_daemon(&mut self, config: &Config, daemon: &SyncDaemon) {
-        let usable = |check: &mut Self, interface: &str| {
-            check.interface_name(interface);
-            if interface == "lo" {
-                check.error(
-                    "sync messages on lo can't reach the other directors",
-                    "use an interface that connects the directors",
-                );
-            }
-        };
-        self.at("interface", |check| usable(check, &daemon.interface));
+        self.at("interface", |check| check.interface_name(&daemon.interface));
         for (director, interface) in &daemon.interface_at {
-            self.at_path(&["interface_at", director], |check| usable(check, interface));
+            self.at_path(&["interface_at", director], |check| check.interface_name(interface));
         }
         if let Some(name) = &daemon.instance
             && !config.instances.contains_key(name)

@@ -54,7 +54,7 @@ impl Check {
         self.tracking(config, &instance.tracking);
         self.gateways(instance);
         if instance.client_check.is_some() {
-            self.at("client_check", |check| check.client_check(config, instance));
+            self.at("client_check", |check| check.client_check(instance));
         }
         self.loopback(instance);
         self.notify(config, &instance.notify);

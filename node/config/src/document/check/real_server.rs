@@ -39,7 +39,7 @@ impl Check {
                              more traffic",
                         );
                     }
-                    check.target(config, server, matches, real.address, kind);
+                    check.target(server, matches, real.address, kind);
                 });
                 check.source_nat(real.source_nat, kind == Forward::Nat);
                 check.thresholds(real);
@@ -52,16 +52,11 @@ impl Check {
         }
     }
 
-    pub(super) fn sorry_server(
-        &mut self,
-        config: &Config,
-        server: &VirtualServer,
-        matches: &[ServiceMatch],
-    ) {
+    pub(super) fn sorry_server(&mut self, server: &VirtualServer, matches: &[ServiceMatch]) {
         let Some(sorry) = &server.sorry_server else { return };
         let kind = sorry.lb_kind.unwrap_or(server.lb_kind);
         self.at("sorry_server", |check| {
-            check.target(config, server, matches, sorry.address, kind);
+            check.target(server, matches, sorry.address, kind);
             if server.real_servers.iter().any(|real| real.address == sorry.address) {
                 let message =
                     format!("{} is both the sorry server and a real server", sorry.address);
@@ -77,7 +72,6 @@ impl Check {
     /// Checks the address that packets are forwarded to.
     fn target(
         &mut self,
-        config: &Config,
         server: &VirtualServer,
         matches: &[ServiceMatch],
         address: SocketAddr,
@@ -114,14 +108,6 @@ impl Check {
             self.error(
                 format!("{ip} has a different address family than the virtual server"),
                 "only TUN can connect IPv4 and IPv6",
-            );
-        } else if is_mixed && config.global.lvs_sync_daemon.is_some() {
-            self.error(
-                format!(
-                    "{ip} has a different address family than the virtual server, and \
-                     lvs_sync_daemon is set"
-                ),
-                "the kernel can't synchronise connections with mixed address families",
             );
         }
         self.port(server, matches, address, kind);

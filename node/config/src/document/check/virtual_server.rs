@@ -28,7 +28,7 @@ impl Check {
         if let Some(pool_check) = &server.check {
             self.at("check", |check| check.pool_check(server, pool_check));
         }
-        self.sorry_server(config, server, matches);
+        self.sorry_server(server, matches);
         self.real_servers(config, server, matches);
     }
 

@@ -53,7 +53,8 @@ pub(super) fn global() -> Settings<Global> {
         /// How long IPVS remembers idle connections. A timeout that is absent or 0 keeps the
         /// kernel's value.
         lvs_timeouts: lvs_timeouts(),
-        /// Makes the kernel copy the holder's IPVS connections to the other directors.
+        /// Has no effect, since `keep_connections` copies the connections. It is kept for an export
+        /// to keepalived.
         lvs_sync_daemon: sync_daemon().optional(),
         /// For each director, its name in logs and mail.
         router_id: named(text()).layout(Section),

@@ -58,6 +58,8 @@ pub(super) fn virtual_server() -> Settings<VirtualServer> {
         /// neither checks nor pings. `"when_down"`: as soon as it fails a check or is disabled, as
         /// a demoted database needs.
         end_connections: end_connections(),
+        /// Copies the open connections to the other directors, so that they outlive a failover.
+        keep_connections: boolean(),
         /// The default Host header of HTTP checks.
         virtualhost: text().optional(),
         /// A real server is down until its checks have passed.

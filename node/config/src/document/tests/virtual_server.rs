@@ -111,8 +111,14 @@ fn any_server() -> impl Strategy<Value = VirtualServer> {
     let switches = (any::<bool>(), any::<bool>(), any::<bool>(), any::<bool>(), of(".{0,5}"));
     let damping = (1..=1000u32, 1..=86_400_000u32, 1..=86_400_000u32)
         .prop_map(|(flaps, window_ms, hold_ms)| Damping { flaps, window_ms, hold_ms });
-    let health =
-        (any::<bool>(), of(any::<bool>()), of(damping), of(any_pool_check()), any_ending());
+    let health = (
+        any::<bool>(),
+        of(any::<bool>()),
+        of(damping),
+        of(any_pool_check()),
+        any_ending(),
+        any::<bool>(),
+    );
     let quorum = (1..=u32::MAX, any::<u32>(), of(any_script()), of(any_script()));
     let sorry = (any_address(), of(any_kind()), any::<bool>());
     let sorry = sorry.prop_map(|(address, lb_kind, inhibit)| SorryServer {
@@ -146,6 +152,7 @@ fn any_server() -> impl Strategy<Value = VirtualServer> {
                 ha_suspend: health.0,
                 check: health.3.map(Box::new),
                 end_connections: health.4,
+                keep_connections: health.5,
                 smtp_alert: health.1,
                 damping: health.2,
                 sorry_server,

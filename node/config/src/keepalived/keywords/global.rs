@@ -252,7 +252,7 @@ const VRRP_DEFAULTS: &[Row] = &[
     (
         "lvs_sync_daemon",
         Supported,
-        "id defaults to the virtual_router_id of the instance; must be the same in every file",
+        "stored but not needed, since connections are copied anyway; must be the same in every file",
     ),
     ("lvs_timeouts", Supported, "0 leaves a timeout unchanged"),
     (

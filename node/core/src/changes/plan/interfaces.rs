@@ -64,11 +64,6 @@ pub fn missing_interfaces(config: &Config, directors: &[(&str, &BTreeSet<String>
             }
         }
     }
-    if let Some(sync) = &config.global.lvs_sync_daemon {
-        for (director, _) in directors {
-            named(&sync.at(director).interface, "lvs_sync_daemon");
-        }
-    }
     let reals = config.virtual_servers.iter().flat_map(|server| &server.real_servers);
     for interface in reals.flat_map(|real| &real.checks).flat_map(|check| &check.source.bind_if) {
         named(interface, "a check's bind_if");

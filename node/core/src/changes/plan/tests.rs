@@ -155,6 +155,7 @@ impl TwoDirectors {
             node: NodeId(node),
             name,
             role: Role::Director,
+            incarnation: 0,
             drained,
             report: Some(&self.up),
             votes: true,

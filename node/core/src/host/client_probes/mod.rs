@@ -194,10 +194,7 @@ impl ClientProbes {
         let mut all_networks = BTreeSet::new();
         for (_, _, instance, lease) in state.instances() {
             let holder = lease.holder.filter(|holder| self.holders.contains(holder));
-            let check = instance
-                .client_probe()
-                .map(Arc::new)
-                .filter(|check| self.is_witness || !state.config.is_balanced_on_standbys(check.0));
+            let check = instance.client_probe().map(Arc::new);
             for (interface, network, vip) in networks(instance, &own.name) {
                 let check = check.clone().filter(|check| check.0.ip() == vip.address);
                 if instance.zoned(vip).zone != 0 || !(instance.client_ping || check.is_some()) {

@@ -177,18 +177,6 @@ fn nothing_is_tried_on_the_holder_or_with_pings_off() {
 }
 
 #[test]
-fn a_standby_that_has_the_service_in_its_own_ipvs_only_pings() {
-    let settings = "client_check = 80\n[global.lvs_sync_daemon]\ninterface = \"eth0\"\n\
-                    [[virtual_server]]\naddress = \"192.0.2.1:80\"\nlb_algo = \"rr\"\n\
-                    real_server = [{ address = \"10.0.0.1:80\" }]";
-    for role in [Role::Director, Role::Witness] {
-        let mut member = Member::new(role, 1, settings);
-        member.round();
-        assert_eq!(member.round()[0].check.is_some(), role == Role::Witness);
-    }
-}
-
-#[test]
 fn checks_and_pings_must_fail_for_a_ttl() {
     for settings in ["", "client_check = 80"] {
         let mut member = Member::new(Role::Director, 1, settings);

@@ -179,6 +179,7 @@ fn members(unit: &Unit<'_>, director: &str, report: &MemberReport) -> Vec<Member
                 node: NodeId(0),
                 name: director,
                 role: Role::Director,
+                incarnation: 0,
                 drained: false,
                 votes: true,
                 may_claim: false,

@@ -6,8 +6,6 @@ use std::time::Duration;
 use leasehold_dataplane_core::tickle::ClientConnection;
 use leasehold_model::BootNanos;
 
-use super::CONNECTIONS_MAX;
-
 /// The pause before each round. The first lets the announcement arrive, so that the client's answer
 /// finds the new holder. Linux answers only one tickle in 500 ms.
 const PAUSES_MS: [u64; 10] = [20, 580, 600, 800, 1000, 1000, 2000, 2000, 3000, 4000];
@@ -16,8 +14,10 @@ const PAUSES_MS: [u64; 10] = [20, 580, 600, 800, 1000, 1000, 2000, 2000, 3000, 4
 const BURST: usize = 200;
 const BURST_INTERVAL: Duration = Duration::from_millis(10);
 
-#[derive(Debug, Default)]
-pub(super) struct Rounds {
+#[derive(Debug)]
+pub struct Rounds {
+    /// The most connections that are being tickled.
+    limit: usize,
     /// For each round, the connections that wait for it, in the order in which they are due.
     queues: [VecDeque<(BootNanos, ClientConnection)>; PAUSES_MS.len()],
     queued: BTreeSet<ClientConnection>,
@@ -25,7 +25,13 @@ pub(super) struct Rounds {
 }
 
 impl Rounds {
-    pub(super) fn add(&mut self, connections: Vec<ClientConnection>, now: BootNanos) {
+    #[must_use]
+    pub fn new(limit: usize) -> Self {
+        let (queues, queued, next_burst) = Default::default();
+        Self { limit, queues, queued, next_burst }
+    }
+
+    pub fn add(&mut self, connections: Vec<ClientConnection>, now: BootNanos) {
         for connection in connections {
             if !self.queued.contains(&connection) && self.make_room() {
                 self.queued.insert(connection);
@@ -38,14 +44,14 @@ impl Rounds {
     /// a first tickle.
     pub(super) fn add_repeats(&mut self, connections: Vec<ClientConnection>, now: BootNanos) {
         for connection in connections {
-            if self.queued.len() < CONNECTIONS_MAX && self.queued.insert(connection) {
+            if self.queued.len() < self.limit && self.queued.insert(connection) {
                 self.queue(1, connection, now);
             }
         }
     }
 
     /// Earlier rounds go first, so that no repeat delays another client's first tickle.
-    pub(super) fn take_due(&mut self, now: BootNanos) -> Vec<ClientConnection> {
+    pub fn take_due(&mut self, now: BootNanos) -> Vec<ClientConnection> {
         let mut due = Vec::new();
         if now < self.next_burst {
             return due;
@@ -65,7 +71,8 @@ impl Rounds {
         due
     }
 
-    pub(super) fn poll_timeout(&self) -> Option<BootNanos> {
+    #[must_use]
+    pub fn poll_timeout(&self) -> Option<BootNanos> {
         let (first, _) = self.queues.iter().filter_map(VecDeque::front).min()?;
         Some(self.next_burst.max(*first))
     }
@@ -80,7 +87,7 @@ impl Rounds {
 
     /// At the bound, drops the connection that has had the most tickles. False if none has had any.
     fn make_room(&mut self) -> bool {
-        if self.queued.len() < CONNECTIONS_MAX {
+        if self.queued.len() < self.limit {
             return true;
         }
         let dropped = self.queues[1..].iter_mut().rev().find_map(VecDeque::pop_front);

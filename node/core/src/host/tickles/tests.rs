@@ -16,10 +16,6 @@ const THIRD: NodeId = NodeId(3);
 const GROUP: GroupId = GroupId(1);
 const VIP: IpAddr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, 9));
 
-const BALANCES: &str =
-    "[[virtual_server]]\naddress = '192.0.2.9:80'\nreal_server = ['10.0.0.1:80']\n";
-const SYNCS: &str = "[global]\nlvs_sync_daemon = { interface = 'eth1', id = 5 }\n";
-
 struct Director {
     tickles: Tickles,
     state: State,
@@ -28,18 +24,12 @@ struct Director {
 
 impl Director {
     fn new(holder: NodeId) -> Self {
-        Self::with(ConnectionKind::Local, "", holder)
-    }
-
-    fn with(kind: ConnectionKind, settings: &str, holder: NodeId) -> Self {
-        let text = format!(
-            "{settings}[instance.web]\nvirtual_router_id = 1\ninterface = 'eth0'\n\
-             virtual_ipaddress = ['192.0.2.9/24']"
-        );
-        let config = Arc::new(parse_toml("a.toml", &text).0.unwrap());
+        let text = "[instance.web]\nvirtual_router_id = 1\ninterface = 'eth0'\n\
+                    virtual_ipaddress = ['192.0.2.9/24']";
+        let config = Arc::new(parse_toml("a.toml", text).0.unwrap());
         let groups = Arc::new([("web".to_owned(), GROUP)].into());
         let state = State { config, groups, ..State::default() };
-        let mut director = Self { tickles: Tickles::new(kind, OWN), state, now: BootNanos(0) };
+        let mut director = Self { tickles: Tickles::new(OWN), state, now: BootNanos(0) };
         director.grant(Some(holder));
         director
     }
@@ -192,52 +182,11 @@ fn the_setting_and_a_shared_instance_leave_the_clients_alone() {
 
 #[test]
 fn lists_go_only_to_other_directors() {
-    let recipients = |kind: ConnectionKind, settings| {
-        let mut state = Director::with(kind, settings, OWN).state;
-        for (role, node) in ["director", "director", "director", "witness"].into_iter().zip(1..) {
-            state.members.insert(NodeId(node), member(role));
-        }
-        Vec::from_iter(kind.recipients(&state, OWN).map(|(node, _)| node))
-    };
-    assert_eq!(recipients(ConnectionKind::Local, ""), [OTHER, THIRD]);
-    assert_eq!(recipients(ConnectionKind::Balanced, BALANCES), [OTHER, THIRD]);
-    assert_eq!(recipients(ConnectionKind::Balanced, ""), []);
-}
-
-#[test]
-fn only_balanced_connections_wait_for_their_synced_copies() {
-    let synced = format!("{SYNCS}{BALANCES}");
-    for (kind, settings, delay_ms) in [
-        (ConnectionKind::Local, synced.as_str(), 0),
-        (ConnectionKind::Balanced, BALANCES, 0),
-        (ConnectionKind::Balanced, &synced, 4000),
-    ] {
-        let mut director = Director::with(kind, settings, OTHER);
-        director.tickles.handle_stranded(clients(0..1), director.now);
-        director.grant(Some(OWN));
-        director.receive(1..2);
-        director.tickles.handle_scan(ByVip::new());
-        assert_eq!(director.run(delay_ms), ByVip::new());
-        assert_eq!(director.run(100), clients(0..2), "{kind:?} with {settings}");
+    let mut state = Director::new(OWN).state;
+    for (role, node) in ["director", "director", "director", "witness"].into_iter().zip(1..) {
+        state.members.insert(NodeId(node), member(role));
     }
-}
-
-#[test]
-fn a_vip_that_has_left_is_scanned_once_more_after_its_release() {
-    let mut director = Director::with(ConnectionKind::Balanced, BALANCES, OWN);
-    let unbind = |director: &mut Director| {
-        director.tickles.handle_leases(&director.state, &BTreeMap::new(), director.now);
-    };
-    unbind(&mut director);
-    assert_eq!(director.tickles.take_departed(), [].into());
-    director.grant(Some(OTHER));
-    assert_eq!(director.tickles.take_departed(), [VIP].into());
-    assert_eq!(director.tickles.take_departed(), [].into());
-
-    director.grant(Some(OWN));
-    unbind(&mut director);
-    director.grant(Some(OWN));
-    assert!(director.tickles.departed().is_empty());
+    assert_eq!(Vec::from_iter(recipients(&state, OWN).map(|(node, _)| node)), [OTHER, THIRD]);
 }
 
 #[test]
@@ -260,15 +209,4 @@ fn scans_keep_to_their_share_of_a_core_and_wait_for_a_change() {
     assert_eq!(scans_in_1000_s(25, true, 1), 200);
     assert_eq!(scans_in_1000_s(100, false, 1), 50);
     assert_eq!(scans_in_1000_s(5000, false, 1), 17);
-}
-
-#[test]
-fn a_dead_servers_clients_are_tickled_by_the_holder_whatever_the_setting() {
-    for (holder, is_told) in [(OWN, true), (OTHER, false)] {
-        let mut director = Director::with(ConnectionKind::Balanced, BALANCES, holder);
-        Arc::make_mut(&mut director.state.config).global.tickle = Some(false);
-        director.grant(Some(holder));
-        director.tickles.handle_ended(clients(0..3).remove(&VIP).unwrap(), director.now);
-        assert_eq!(director.run(100), if is_told { clients(0..3) } else { ByVip::new() });
-    }
 }

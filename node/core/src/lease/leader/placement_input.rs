@@ -49,6 +49,7 @@ impl<'a> PlacementInput<'a> {
                     node: *node,
                     name: &member.name,
                     role: member.role,
+                    incarnation: member.incarnation,
                     drained: member.drained,
                     // Older formats record only whether a member is meant to vote.
                     votes: match with_spare.or(self.state.voters.last()) {

@@ -113,21 +113,39 @@ pub fn awaits_takeover(state: &State, name: &str) -> bool {
     })
 }
 
-/// The groups that have virtual servers, kept for as long as the configuration stays the same.
+/// The groups that have virtual servers, kept for as long as the configuration stays the same. Each
+/// has whether any of those keeps its connections.
 #[derive(Debug, Default)]
-pub struct BalancedGroups(Arc<Config>, BTreeSet<GroupId>);
+pub struct BalancedGroups(Arc<Config>, BTreeMap<GroupId, bool>);
 
 impl BalancedGroups {
     /// Errs towards yes while there are shares, whose groups can change without the configuration.
     pub fn contains(&mut self, state: &State, group: GroupId) -> bool {
+        self.of(state).contains_key(&group) || !state.shares.is_empty()
+    }
+
+    /// Whether the group's holder copies connections to the other directors.
+    pub fn keeps_connections(&mut self, state: &State, group: GroupId) -> bool {
+        self.of(state).get(&group) == Some(&true) && state.owner(group).is_none()
+    }
+
+    fn of(&mut self, state: &State) -> &BTreeMap<GroupId, bool> {
         let Self(config, groups) = self;
         if !Arc::ptr_eq(config, &state.config) {
+            groups.clear();
             let homes = state.config.vip_index();
-            let all = state.config.virtual_servers.iter().flat_map(|it| homes.of_server(it));
-            *groups = all.filter_map(|(_, name)| state.groups.get(name?)).copied().collect();
+            for server in &state.config.virtual_servers {
+                for group in homes
+                    .of_server(server)
+                    .into_iter()
+                    .filter_map(|(_, name)| state.groups.get(name?))
+                {
+                    *groups.entry(*group).or_default() |= server.keep_connections;
+                }
+            }
             *config = state.config.clone();
         }
-        groups.contains(&group) || !state.shares.is_empty()
+        groups
     }
 }
 

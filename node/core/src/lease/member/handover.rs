@@ -1,11 +1,8 @@
-//! Delays a release until the connections have been sent to the other directors. Used only with
-//! connection sync.
+//! Delays a planned release until the next holder has the last changes of the connections.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use leasehold_model::{BootNanos, Epoch, GroupId};
-use leasehold_raft_core::state::State;
 
 use crate::lease::leader::Leases;
 
@@ -17,17 +14,15 @@ pub struct Handover {
     /// The groups to send. Groups that still wait from earlier requests are included, because only
     /// the latest request is read.
     groups: BTreeMap<GroupId, Waiting>,
-    pub state: Arc<State>,
 }
 
 impl Handover {
-    /// The groups whose connections still need to be sent, each with the deadline for its release.
-    /// `done` is the last completed request. Any other group may already have a new holder, whose
-    /// connection entries must not be overwritten.
-    #[must_use]
-    pub fn remaining(&self, done: u64, now: BootNanos) -> BTreeMap<GroupId, BootNanos> {
-        let left = self.groups.iter().filter(|(_, wait)| !wait.is_over(done, now));
-        left.map(|(group, wait)| (*group, wait.until)).collect()
+    /// The groups whose releases still wait. `done` is the last completed request.
+    pub fn remaining(&self, done: u64, now: BootNanos) -> impl Iterator<Item = GroupId> {
+        self.groups
+            .iter()
+            .filter(move |(_, wait)| !wait.is_over(done, now))
+            .map(|(group, _)| *group)
     }
 }
 
@@ -62,11 +57,7 @@ impl Handovers {
     /// Removes each lease from `closed` that must wait until its connections are sent. `closed` has
     /// the leases whose addresses have stopped serving. Returns a new request if some removed lease
     /// was in no earlier request.
-    pub(super) fn hold_back(
-        &mut self,
-        closed: &mut Leases,
-        state: &Arc<State>,
-    ) -> Option<Handover> {
+    pub(super) fn hold_back(&mut self, closed: &mut Leases) -> Option<Handover> {
         let next = self.serial + 1;
         let mut is_new = false;
         closed.retain(|lease| {
@@ -78,7 +69,7 @@ impl Handovers {
             self.serial = next;
             let asked = self.waiting.iter().filter(|(_, wait)| wait.requested_in.is_some());
             let groups = asked.map(|((group, _), wait)| (*group, *wait)).collect();
-            Handover { serial: next, groups, state: state.clone() }
+            Handover { serial: next, groups }
         })
     }
 
@@ -108,11 +99,11 @@ mod tests {
         let [first, second] = [1, 2].map(|group| (GroupId(group), Epoch(7)));
         let [_, latest] = [first, second].map(|lease| {
             handovers.expect(lease, until);
-            handovers.hold_back(&mut vec![lease], &Arc::default()).unwrap()
+            handovers.hold_back(&mut vec![lease]).unwrap()
         });
-        assert_eq!(latest.remaining(0, now).len(), 2, "the first request was never read");
-        assert_eq!(latest.remaining(1, now), [(second.0, until)].into());
-        assert_eq!(latest.remaining(0, until).len(), 0);
+        assert_eq!(latest.remaining(0, now).count(), 2, "the first request was never read");
+        assert_eq!(Vec::from_iter(latest.remaining(1, now)), [second.0]);
+        assert_eq!(latest.remaining(0, until).count(), 0);
         handovers.handle_done(1);
         assert_eq!(handovers.finish(now), [first]);
     }

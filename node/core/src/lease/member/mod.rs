@@ -162,6 +162,7 @@ pub struct Member {
     causes: BTreeMap<(GroupId, Epoch), Cause>,
     pending_releases: PendingReleases,
     handovers: Handovers,
+    balanced: BalancedGroups,
     planner: Planner,
     /// The last desired state that was published, and when.
     desired: Desired,
@@ -201,6 +202,7 @@ impl Member {
             causes: BTreeMap::new(),
             pending_releases: PendingReleases::default(),
             handovers: Handovers::default(),
+            balanced: BalancedGroups::default(),
             planner: Planner::default(),
             desired: Desired::default(),
             desired_at: BootNanos::default(),

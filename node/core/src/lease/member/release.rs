@@ -8,20 +8,17 @@ use leasehold_model::{BootNanos, Cause, Epoch, GroupId};
 use super::{KernelCommand, Member, MemberCommand, OpenLease};
 use crate::lease::leader::Leases;
 
-/// The longest time that a release waits for connection sync. The wait is also limited to half a
-/// ttl.
-const HANDOVER_MAX: Duration = Duration::from_secs(1);
+/// The longest time that a release waits for the connections. The wait is also limited to half a ttl.
+const HANDOVER_MAX: Duration = Duration::from_millis(250);
 
 impl Member {
-    /// Delays the release until the connections are sent. The VIP is down meanwhile, so the wait is
-    /// short and ends by the lease's deadline.
-    ///
-    /// A share does not wait, because it has no successor. A yielded lease does not wait either,
-    /// because its successor already serves.
+    /// Delays a planned release until the connections are sent. The VIP is down meanwhile, so the wait
+    /// is short and ends by the lease's deadline.
     pub(super) fn expect_handover(&mut self, group: GroupId, lease: OpenLease, now: BootNanos) {
-        if self.state.config.global.lvs_sync_daemon.is_some()
-            && self.state.owner(group).is_none()
-            && self.causes.get(&(group, lease.epoch)) != Some(&Cause::Yielded)
+        use Cause::{Balanced, Drained, Moved, Preempted, Stopped};
+        let cause = self.cause_of_release((group, lease.epoch));
+        if matches!(cause, Moved | Drained | Stopped | Preempted | Balanced)
+            && self.balanced.keeps_connections(&self.state, group)
         {
             let until = lease.until.min(now.after(HANDOVER_MAX.min(self.timing().ttl / 2)));
             self.handovers.expect((group, lease.epoch), until);
@@ -32,7 +29,7 @@ impl Member {
     /// `in_effect`.
     pub(super) fn release_closed(&mut self, in_effect: u64, now: BootNanos) {
         let mut closed = self.pending_releases.take(in_effect);
-        if let Some(handover) = self.handovers.hold_back(&mut closed, &self.state) {
+        if let Some(handover) = self.handovers.hold_back(&mut closed) {
             self.kernel(KernelCommand::HandOver(handover));
         }
         closed.extend(self.handovers.finish(now));

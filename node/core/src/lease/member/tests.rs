@@ -54,10 +54,13 @@ impl Bench {
         self.configure_with(vip, "")
     }
 
-    /// Like [`holding`](Self::holding), with connection sync.
+    /// Like [`holding`](Self::holding), with a virtual server whose connections are copied.
     fn syncing(fencing: Fencing) -> Self {
         let mut bench = Self::holding(fencing);
-        bench.configure_with("192.0.2.1", "[global]\nlvs_sync_daemon = { interface = \"eth0\" }");
+        bench.configure_with(
+            "192.0.2.1",
+            "[[virtual_server]]\naddress = '192.0.2.1:80'\nreal_server = ['10.0.0.1:80']",
+        );
         bench.wait(UPDATE_INTERVAL);
         bench.programmed();
         bench

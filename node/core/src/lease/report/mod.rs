@@ -24,8 +24,9 @@ use std::net::IpAddr;
 
 use leasehold_dataplane_core::service::BarredInstances;
 use leasehold_model::{
-    AttachmentStatus, BootNanos, ClientView, Code, Condition, Connectivity, Down, ForeignRouter,
-    ItemResult, MemberReport, NodeId, OtherClusters, Problem, Revision, Since, Tag,
+    AttachmentStatus, BootNanos, ClientView, Code, Condition, Connectivity, CopyReport, Down,
+    ForeignRouter, ForwardingReport, ItemResult, MemberReport, NodeId, OtherClusters, Problem,
+    Revision, Since, Tag,
 };
 
 use crate::host::tracking::Verdict;
@@ -102,6 +103,9 @@ pub enum Fact {
     /// The held instances with a real server that the holder reaches from its own address, but not
     /// from the VIP that source NAT uses.
     UnreachableFromVip(BTreeMap<String, Problem>),
+    /// With the problems of copying.
+    Copies(Option<CopyReport>, Vec<Condition>),
+    Forwarding(Option<ForwardingReport>),
     RealServers {
         down: Down,
         too_few: BTreeMap<String, Condition>,
@@ -206,6 +210,12 @@ impl ReportWriter {
             Fact::UnansweredServices(all) => self.replace_each(Code::NatUnanswered, &all),
             Fact::ServersWithoutVip(all) => self.replace_each(Code::RealServerLacksVip, &all),
             Fact::UnreachableFromVip(all) => self.replace_each(Code::VipCannotReachServer, &all),
+            Fact::Copies(copies, problems) => {
+                let codes = [Code::ConnectionsNotCopied, Code::CopyingPrevented];
+                set(&mut report.copies, copies)
+                    .max(self.replace(&codes, problems.into_iter().map(|it| (None, it))))
+            }
+            Fact::Forwarding(forwarding) => set(&mut report.forwarding, forwarding),
             Fact::Hooks(failures) => self.replace_each(Code::HookFailed, &failures),
             Fact::KilledScripts(reasons) => self.replace_each(Code::NotifyKilled, &reasons),
             Fact::UnstartableScripts(all) => self.replace_subjects(Code::NotifyCannotStart, &all),

@@ -23,6 +23,7 @@ pub(crate) fn list_own_report(
         name,
         report: Some(report),
         role: Role::Director,
+        incarnation: 0,
         drained: false,
         votes: false,
         may_claim: false,

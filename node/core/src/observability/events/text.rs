@@ -190,7 +190,9 @@ fn describe_move(moved: &Move, event: &Event) -> String {
         Cause::Balanced => "to balance the load".to_owned(),
         Cause::Yielded => "a router outside the cluster is master".to_owned(),
         Cause::Unserviceable => format!("{from} could not serve"),
-        Cause::ClientCheckFailed => format!("the client check failed on {from}"),
+        Cause::ClientCheckFailed => {
+            format!("the client check failed on {from}, or its firewall stopped NAT")
+        }
     };
     match &event.account.why {
         Some(why) => format!("{text}: {cause}; {why}"),

@@ -13,6 +13,10 @@ use super::{Counters, Holders, OnHolder};
 pub struct Instance {
     #[serde(deserialize_with = "super::if_known")]
     pub cause: Option<Cause>,
+    /// How far each other director's copy of the balanced connections is: `current`, `behind` or
+    /// `unsupported`. An instance that copies none lacks the key.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub copies: BTreeMap<String, String>,
     pub epoch: Epoch,
     pub group: GroupId,
     pub holder: Option<String>,

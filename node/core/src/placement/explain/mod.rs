@@ -221,7 +221,8 @@ impl Writer<'_> {
             Cause::Drained => "the holder is drained",
             Cause::Stopped => "the holder is stopping",
             Cause::Unserviceable => "the holder can't serve it",
-            Cause::ClientCheckFailed => "the client check fails",
+            Cause::ClientCheckFailed if self.slot.has_client_check() => "the client check fails",
+            Cause::ClientCheckFailed => "the holder's firewall drops the balanced connections",
             Cause::Yielded => "the holder yields to a router outside the cluster",
             Cause::Balanced => "that director holds fewer leases",
             Cause::Created | Cause::Expired | Cause::DaemonDied => "it has no holder",
@@ -279,6 +280,7 @@ fn when(course: &Course, first: &ForetoldMove) -> String {
         Some(Awaited::FailedServers) => {
             format!(" once it finds the real servers down that the holder does, or in {left}")
         }
+        Some(Awaited::Copy) => format!(" once it has a copy of the connections, or in {left}"),
         Some(Awaited::RealServers) => {
             format!(" when its health checks match those of a serving director, or in {left}")
         }

@@ -3,6 +3,7 @@
 mod clients;
 mod cloud;
 mod conditions;
+mod connections;
 mod connectivity;
 mod explanations;
 mod failed_servers;

@@ -141,6 +141,7 @@ impl World {
                 node: *node,
                 name,
                 role: *role,
+                incarnation: 0,
                 drained: *drained,
                 votes: true,
                 may_claim: self.state.is_armed(),

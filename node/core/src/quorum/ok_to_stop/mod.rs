@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_model::{Role, Severity, Tag};
+use leasehold_model::{CopyState, Role, Severity, Tag};
 
 use crate::observability::cluster_health::{CONDITIONS_MAX, ListedCondition};
 use crate::observability::margin::{Loss, Takeover, missed_voter};
@@ -104,7 +104,20 @@ impl Status {
             held.filter_map(|own| Some(self.conditions_for(own.successor()?, &own.name)));
         let unproven =
             of_successors.flatten().filter(|found| after_clean_stop(found) == Takeover::Unproven);
-        BTreeSet::from_iter(unproven.map(ListedCondition::line)).into_iter().collect()
+        let lines = unproven.map(ListedCondition::line).chain(self.missing_copy(node));
+        BTreeSet::from_iter(lines).into_iter().collect()
+    }
+
+    /// Names a successor of `node` that is still getting its copy of the connections. That is worth
+    /// a short wait, but no reason not to stop.
+    #[must_use]
+    pub fn missing_copy(&self, node: &str) -> Option<String> {
+        let mut held = self.instances.iter().filter(|own| own.holder.as_deref() == Some(node));
+        held.find_map(|own| {
+            let next = own.successor()?;
+            (own.copies.get(next)? == CopyState::Behind.name())
+                .then(|| format!("{next} has no current copy of the connections of {}", own.name))
+        })
     }
 
     fn quorum_without(&self, node: &str) -> Option<Objection> {

@@ -156,3 +156,13 @@ fn an_unproven_successor_is_a_warning_and_no_objection() {
     assert_eq!(status.stoppable(), "ds1 ds2 w");
     assert_eq!(["ds1", "ds2", "w"].map(|name| status.warnings_for_stop(name).len()), [1, 0, 0]);
 }
+
+#[test]
+fn a_successor_without_a_copy_is_a_warning_and_no_objection() {
+    let mut status = healthy();
+    for (state, warnings) in [("behind", 1), ("current", 0), ("unsupported", 0)] {
+        status.instances[0].copies.insert("ds2".to_owned(), state.to_owned());
+        assert_eq!(status.warnings_for_stop("ds1").len(), warnings, "{state}");
+        assert_eq!((status.missing_copy("ds2"), &*status.stoppable()), (None, "ds1 ds2 w"));
+    }
+}

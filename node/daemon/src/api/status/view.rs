@@ -28,6 +28,7 @@ use tokio::sync::watch;
 use super::checks::LastResults;
 use super::virtual_servers::Scope;
 use crate::api::peers::Peers;
+use crate::director::connections::link::StoreHandle;
 use crate::director::health::CheckResults;
 use crate::director::health::summary::Reasons;
 use crate::director::lease::Lateness;
@@ -64,6 +65,7 @@ pub(crate) struct View {
     pub(crate) outbox: watch::Receiver<Outbox>,
     pub(crate) figures: watch::Receiver<Figures>,
     pub(crate) loads: watch::Receiver<Loads>,
+    pub(crate) connections: StoreHandle,
     pub(crate) vrrp: watch::Receiver<VrrpView>,
     pub(crate) own_report: watch::Receiver<MemberReport>,
     pub(crate) address: address::Handle,
@@ -318,6 +320,11 @@ impl View {
             };
             status::Instance {
                 cause: Some(lease.cause),
+                copies: outlook
+                    .into_iter()
+                    .flat_map(|all| all.copies_of(group))
+                    .map(|(director, copy)| (director, copy.name().to_owned()))
+                    .collect(),
                 epoch: lease.epoch,
                 group,
                 holder: holder.map(|member| member.name.clone()),

@@ -107,6 +107,7 @@ impl Daemon {
             outbox: self.reporter.outbox(),
             figures: channels.figures.reader(),
             loads: channels.loads.reader(),
+            connections: self.connections.clone(),
             vrrp: channels.vrrp.reader(),
             own_report: self.own_report.clone(),
         }
@@ -176,6 +177,7 @@ impl Daemon {
         let services = Services {
             lease: LeaseService { raft: raft.clone(), governor, voter, outages },
             lists: self.list_receiver.clone(),
+            copies: self.copy_receiver.clone(),
             admission: AdmissionService {
                 raft: raft.clone(),
                 dialer: self.dialer.clone(),

@@ -1,18 +1,18 @@
 //! Starts the threads that only a director has.
 
 use anyhow::Context;
-use leasehold_dataplane::connections::tickle::ClientConnection;
 use leasehold_dataplane::fence::Fence;
 use leasehold_node_core::host::tickles::ByVip;
 use tokio::sync::mpsc;
 
 use super::Daemon;
+use crate::director::connections::exchange::Call;
+use crate::director::connections::link::{FromServices, ToConnections};
 use crate::director::health::{source_vips, summary};
 use crate::director::services::VirtualServers;
-use crate::director::tickles::balanced::{self, FromServices};
 use crate::director::tickles::exchange::ReceivedLists;
 use crate::director::{
-    after_fork, cloud, connectivity, handover, health, kernel, migration, notify, services,
+    after_fork, cloud, connections, connectivity, health, kernel, migration, notify, services,
     tickles, tracking, vrrp,
 };
 use crate::member::arbiter;
@@ -28,6 +28,8 @@ impl Daemon {
         &self,
         fence: Option<Fence>,
         received_lists: ReceivedLists,
+        copy_calls: mpsc::Receiver<Call>,
+        (to_connections, from_services): (ToConnections, FromServices),
     ) -> anyhow::Result<Vec<(&'static str, Thread)>> {
         let Self { channels, settings, .. } = self;
         let reannounce = mpsc::channel(ADVERTS);
@@ -39,11 +41,11 @@ impl Daemon {
         self.start_tracking()?;
         self.start_migration()?;
         let stranded = mpsc::channel(tickles::QUEUED_LISTS);
-        let ended = mpsc::channel(tickles::QUEUED_LISTS);
-        let [tickles, balanced_lists] = self.start_tickles(stranded.1, ended.1, received_lists)?;
+        let tickles = self.start_tickles(stranded.1, received_lists)?;
+        let connections = self.start_connections(from_services, copy_calls)?;
         self.start_cloud()?;
         self.start_checks(server_changes.0)?;
-        let services = self.start_services(ended.0)?;
+        let services = self.start_services(to_connections)?;
         let kernel = self.start_kernel(fence, reannounce.1, stranded.0)?;
         let notify = notify::spawn(notify::Inputs {
             name: settings.name.clone(),
@@ -83,7 +85,7 @@ impl Daemon {
             ("vrrp", vrrp),
             ("services", services),
             ("tickles", tickles),
-            ("balanced-lists", balanced_lists),
+            ("connections", connections),
             ("notify", notify),
         ])
     }
@@ -123,27 +125,42 @@ impl Daemon {
         thread::spawn("kernel", move || kernel::run(inputs))
     }
 
-    /// Returns the threads for local and for balanced connections.
     fn start_tickles(
         &self,
         stranded: mpsc::Receiver<ByVip>,
-        ended: mpsc::Receiver<Vec<ClientConnection>>,
         received: ReceivedLists,
-    ) -> anyhow::Result<[Thread; 2]> {
-        let [for_local, for_balanced] =
-            [received.local, received.balanced].map(|received| tickles::Inputs {
-                raft: self.raft.clone(),
-                dialer: self.dialer.clone(),
-                data_dir: self.data_dir.clone(),
-                desired: self.channels.desired.reader(),
-                holding: self.channels.holding(),
-                received,
-            });
-        let services = FromServices { ready: self.channels.services_ready.reader(), ended };
-        Ok([
-            thread::spawn("tickles", move || tickles::local::run(for_local, stranded))?,
-            thread::spawn("balanced-lists", move || balanced::run(for_balanced, services))?,
-        ])
+    ) -> anyhow::Result<Thread> {
+        let inputs = tickles::Inputs {
+            raft: self.raft.clone(),
+            dialer: self.dialer.clone(),
+            data_dir: self.data_dir.clone(),
+            desired: self.channels.desired.reader(),
+            holding: self.channels.holding(),
+            received,
+            stranded,
+        };
+        thread::spawn("tickles", move || tickles::run(inputs))
+    }
+
+    fn start_connections(
+        &self,
+        services: FromServices,
+        calls: mpsc::Receiver<Call>,
+    ) -> anyhow::Result<Thread> {
+        let channels = &self.channels;
+        let inputs = connections::Inputs {
+            raft: self.raft.clone(),
+            dialer: self.dialer.clone(),
+            services,
+            calls,
+            desired: channels.desired.reader(),
+            holding: channels.holding(),
+            liveness: channels.liveness.reader(),
+            handover: channels.handover.reader(),
+            handed_over: channels.handed_over.writer(),
+            report: self.report.clone(),
+        };
+        thread::spawn("connections", move || connections::run(inputs))
     }
 
     fn start_arbiter(&self) -> anyhow::Result<()> {
@@ -257,24 +274,14 @@ impl Daemon {
         thread::spawn("health", all).map(drop)
     }
 
-    /// Starts the handover and services threads. Returns the services thread, which programs IPVS.
-    fn start_services(&self, ended: mpsc::Sender<Vec<ClientConnection>>) -> anyhow::Result<Thread> {
+    fn start_services(&self, connections: ToConnections) -> anyhow::Result<Thread> {
         let channels = &self.channels;
-        let inputs = handover::Inputs {
-            name: self.settings.name.clone(),
-            timing: self.timing,
-            state: self.raft.state(),
-            open: channels.open.reader(),
-            asked: channels.handover.reader(),
-            done: channels.handed_over.writer(),
-        };
-        thread::spawn("handover", move || handover::run(inputs))?;
         let journal = paths::services_journal(&self.dialer.identity);
         let servers = VirtualServers::open(
             self.settings.node,
             &journal,
             channels.loads.writer(),
-            ended,
+            connections,
             self.reporter.clone(),
         );
         let inputs = services::Inputs {

@@ -16,7 +16,7 @@
 //! - **kernel** binds the VIPs, **vrrp** sends adverts, and **cloud** moves cloud addresses.
 //! - **services** programs the virtual servers, and **health** checks their real servers.
 //! - **tracking** and **connectivity** find out whether this director can serve.
-//! - **handover**, **tickles** and **balanced-lists** look after connections when a VIP moves.
+//! - **connections** copies the balanced connections, and **tickles** resets those that end here.
 //! - **notify** runs scripts, **migration** stops keepalived, and a task calls a pair's arbiter.
 //!
 //! Last, [`api`] starts the gRPC servers and **http**, and the tasks for alerts, reloads, reverts
@@ -53,6 +53,8 @@ use super::start::Http;
 use super::stop::Running;
 use crate::api::grpc::config::file::LocalFile;
 use crate::api::http;
+use crate::director::connections::exchange::CopyReceiver;
+use crate::director::connections::link::{self, StoreHandle};
 use crate::director::guard::pipe::GuardPipe;
 use crate::director::tickles::exchange::ListReceiver;
 use crate::director::{guard, lease, own_real_servers};
@@ -101,6 +103,8 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     let state = raft.state();
     let (orders, orders_reader) = mpsc::channel(ORDERS);
     let (list_receiver, received_lists) = ListReceiver::new(raft.state());
+    let (copy_receiver, copy_calls) = CopyReceiver::new();
+    let link = link::channels();
     let channels = Channels::default();
     let report = ReportSender::new(parts.first_report);
     let daemon = Daemon {
@@ -116,6 +120,8 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
         delivery: Delivery::new(report.clone()),
         orders,
         list_receiver,
+        copy_receiver,
+        connections: link.0.store.clone(),
         settings,
         timing,
         raft: raft.clone(),
@@ -143,7 +149,7 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     let (to_voters, voter) = daemon.to_voters(&address);
     let lease = daemon.start_lease(parts.fencing, gate, pipe, orders_reader, to_voters)?;
     let threads = match daemon.settings.role {
-        Role::Director => daemon.start_director(fence, received_lists)?,
+        Role::Director => daemon.start_director(fence, received_lists, copy_calls, link)?,
         Role::Witness => Vec::new(),
     };
     let (control, ending) = daemon.control(daemon.view(address), Probe::new(&store), parts.unfit);
@@ -188,6 +194,8 @@ struct Daemon {
     state: Paced<Arc<State>>,
     orders: mpsc::Sender<Order>,
     list_receiver: ListReceiver,
+    copy_receiver: CopyReceiver,
+    connections: StoreHandle,
     reporter: Reporter,
     outages: Outages,
     delivery: Delivery,

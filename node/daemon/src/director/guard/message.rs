@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use leasehold_model::{Dataplane, Epoch, GroupId, NodeId};
+use leasehold_model::{Epoch, GroupId, NodeId};
 use leasehold_raft::Peer;
 
 use crate::director::adverts::Farewell;
@@ -61,8 +61,4 @@ pub(crate) struct Cluster {
     pub(crate) peers: Vec<(NodeId, Peer)>,
     /// The peers that get the list of this host's connections.
     pub(crate) list_recipients: Vec<NodeId>,
-    /// The peers that get the list of its balanced connections.
-    pub(crate) balanced_recipients: Vec<NodeId>,
-    /// `None` if balanced connections are not listed.
-    pub(crate) balancer: Option<Dataplane>,
 }

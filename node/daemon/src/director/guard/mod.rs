@@ -112,7 +112,6 @@ pub fn run(settings: &Settings) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(finish(gate.as_mut(), identity, &cleanup, &lists, &services, watchdog))?;
     saved_outages::save_fence_closed(&settings.data_dir, node.incarnation, closed);
-    runtime.block_on(lists.save(&settings.data_dir));
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use leasehold_model::{BootNanos, GroupId, NodeId, SharedMap, Zoned};
-use leasehold_node_core::host::tickles::ConnectionKind;
+use leasehold_node_core::host::tickles::recipients;
 use leasehold_raft::Peer;
 use leasehold_raft::lease::Timing;
 use leasehold_raft::state::{Lease, Member, State};
@@ -95,18 +95,8 @@ impl GuardPipe {
                 address: member.address.clone(),
             };
             let peers = others.map(|(id, member)| (*id, peer(member))).collect();
-            let recipients = |kind: ConnectionKind| {
-                kind.recipients(state, self.node).map(|(node, _)| node).collect()
-            };
-            let cluster = Cluster {
-                leading,
-                peers,
-                list_recipients: recipients(ConnectionKind::Local),
-                balanced_recipients: recipients(ConnectionKind::Balanced),
-                balancer: ConnectionKind::Balanced
-                    .is_listed(state)
-                    .then_some(state.config.global.dataplane),
-            };
+            let list_recipients = recipients(state, self.node).map(|(node, _)| node).collect();
+            let cluster = Cluster { leading, peers, list_recipients };
             if cluster != self.sent.cluster {
                 self.sent.cluster = cluster.clone();
                 self.write(&Line::Cluster(cluster));

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use leasehold_dataplane::DataplaneError;
 use leasehold_dataplane::fence::VipInterface;
-use leasehold_model::{Config, Dataplane, ServiceMatch, Zoned};
+use leasehold_model::{Config, Dataplane, Zoned};
 use leasehold_node_core::host::serving::Pass;
 use leasehold_node_core::lease::report::Fact;
 use leasehold_node_core::placement::timers::ERASED_MARK_LASTS;
@@ -18,7 +18,6 @@ use super::KernelThread;
 /// What the last audit has derived from the configuration and the links.
 #[derive(Default)]
 pub(super) struct Transit {
-    is_allowed: bool,
     homes: BTreeMap<Zoned, VipInterface>,
 }
 
@@ -37,11 +36,9 @@ impl KernelThread {
         config: &Config,
     ) {
         if pass.is_audit {
-            self.transit =
-                Transit { is_allowed: !balances_unbound_vips(config), homes: self.homes(config) };
+            self.transit = Transit { homes: self.homes(config) };
         }
-        let vips = if self.transit.is_allowed { forward } else { &BTreeSet::new() };
-        let vips = vips.iter().map(|vip| self.transit.with_home(vip));
+        let vips = forward.iter().map(|vip| self.transit.with_home(vip));
         let written = if pass.is_audit {
             self.kernel.set_transit(vips)
         } else {
@@ -110,16 +107,4 @@ impl KernelThread {
             |address: IpAddr| address.is_loopback() || self.kernel.own().contains(&address);
         uses_nftables && targets.any(|target| is_local(target.ip()))
     }
-}
-
-/// Whether this director could balance traffic for a VIP that it has not bound.
-///
-/// With connection sync, a standby has the services too, and a firewall-mark service needs no bound
-/// address. With direct routing, the fence can't distinguish such a service's packets from
-/// forwarded packets.
-fn balances_unbound_vips(config: &Config) -> bool {
-    let mut entrances =
-        config.virtual_servers.iter().flat_map(|server| config.service_matches(server));
-    config.global.lvs_sync_daemon.is_some()
-        && entrances.any(|entrance| matches!(entrance, ServiceMatch::Fwmark { .. }))
 }

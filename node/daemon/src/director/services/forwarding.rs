@@ -1,16 +1,19 @@
 //! Checks that this machine forwards packets. The replies of NAT real servers reach their clients
 //! through the director, so they need forwarding.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use leasehold_dataplane::IpvsSysctl;
+use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::host::firewall::{
     Dropping, Firewall, FirewalldEffect, SET_CONNTRACK, has_nat,
 };
 use leasehold_dataplane::host::sysctl;
 use leasehold_dataplane::service::{Key, Service};
-use leasehold_model::{Config, Family, GroupId, Problem, Protocol, ServiceMatch, VirtualServer};
+use leasehold_model::{
+    BootNanos, Config, Family, GroupId, Problem, Protocol, ServiceMatch, VirtualServer,
+};
 use leasehold_node_core::placement::timers::SETTINGS_POLL_INTERVAL;
 use leasehold_raft::state::State;
 
@@ -21,6 +24,8 @@ pub(crate) struct Forwarding {
     polled_at: Option<Instant>,
     firewall: Firewall,
     chains: Vec<Dropping>,
+    /// When the ruleset was last found changed. `None` without NAT services.
+    pub(super) changed_at: Option<BootNanos>,
     pub(super) firewalld: Firewalld,
     needs_conntrack: bool,
     /// By address family: why this machine does not forward packets.
@@ -34,17 +39,25 @@ impl Forwarding {
         self.groups.iter().map(|(group, why)| (*group, why.as_str()))
     }
 
+    /// The chains that drop forwarded packets by policy.
+    pub(super) fn dropping(&self) -> BTreeSet<String> {
+        self.chains.iter().map(Dropping::to_string).collect()
+    }
+
     /// Checks forwarding again if that is due, and logs newly affected groups.
     pub(crate) fn poll(&mut self, state: &State) {
         if !state.config.virtual_servers.is_empty() {
             self.firewalld.poll();
         }
         if !state.config.virtual_servers.iter().any(has_nat) {
-            self.needs_conntrack = false;
+            (self.needs_conntrack, self.changed_at) = (false, None);
             return self.groups.clear();
         }
         if self.polled_at.is_none_or(|at| at.elapsed() >= SETTINGS_POLL_INTERVAL) {
+            let before = self.firewall.generation();
             self.chains = dropping_chains(&mut self.firewall);
+            self.changed_at.take_if(|_| self.firewall.generation() != before);
+            self.changed_at.get_or_insert_with(boot_now);
             self.obstacles = obstacles(&self.chains);
             self.polled_at = Some(Instant::now());
         }

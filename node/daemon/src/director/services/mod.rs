@@ -4,6 +4,7 @@
 //! entries. The kernel thread waits for it before binding a new address, but only for a limited
 //! time.
 
+mod connections;
 mod error_log;
 mod firewalld;
 pub(crate) mod forwarding;
@@ -21,11 +22,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_dataplane::balancer::handover;
-use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::service::Health;
 use leasehold_model::{Config, GroupId, Problem, Rest};
-use leasehold_node_core::lease::member::{Desired, synced_groups};
+use leasehold_node_core::lease::member::Desired;
 use leasehold_node_core::lease::report::Fact;
 use leasehold_node_lease::ReportSender;
 use leasehold_raft::state::State;
@@ -41,9 +40,6 @@ pub(crate) use virtual_servers::{Loads, VirtualServers};
 /// The pause before a change of health triggers another reconcile. Check results arrive one by one,
 /// and would otherwise keep this thread busy all the time.
 const REST: Rest = Rest::new(4, Duration::from_secs(30)).at_least(Duration::from_millis(50));
-
-/// The longest that a takeover waits for the kernel to read the synced connections.
-const RECEIVED_WITHIN: Duration = Duration::from_millis(500);
 
 pub(crate) struct Inputs {
     pub(crate) desired: watch::Receiver<Desired>,
@@ -98,7 +94,7 @@ impl Services {
                 biased;
                 changed = self.inputs.desired.changed() => {
                     if changed.is_err() { return }
-                    self.reconcile();
+                    self.reconcile().await;
                 }
                 changed = self.inputs.programmed.changed() => {
                     if changed.is_err() { return }
@@ -107,20 +103,20 @@ impl Services {
                 () = self.inputs.servers.ruleset_changed() => {
                     if self.inputs.servers.handle_ruleset_change() {
                         self.needs_pass = true;
-                        self.reconcile();
+                        self.reconcile().await;
                     }
                 }
                 changed = self.inputs.health.changed(), if !self.has_new_health => {
                     if changed.is_err() { return }
                     self.has_new_health = true;
                 }
-                () = tokio::time::sleep_until(self.health_at), if self.has_new_health => self.reconcile(),
+                () = tokio::time::sleep_until(self.health_at), if self.has_new_health => self.reconcile().await,
                 () = self.inputs.servers.needs_pass() => {
                     self.needs_pass = true;
-                    self.reconcile();
+                    self.reconcile().await;
                 }
                 () = tokio::time::sleep_until(self.periodic.due) => {
-                    self.reconcile();
+                    self.reconcile().await;
                     if self.inputs.servers.is_unused(&self.applied.0.state.config) {
                         self.periodic.rest(Instant::now());
                     }
@@ -130,7 +126,7 @@ impl Services {
     }
 
     /// Reconciles the services, then lets the kernel thread bind their addresses.
-    fn reconcile(&mut self) {
+    async fn reconcile(&mut self) {
         let begun = Instant::now();
         self.has_new_health = false;
         self.periodic.end_rest(begun + REST.shortest);
@@ -151,7 +147,10 @@ impl Services {
             self.retired = false;
             self.needs_pass = false;
         }
-        wait_for_connections(desired, &before.0);
+        let programmed_in = begun.elapsed();
+        servers.restore_connections(desired, &before.0).await;
+        // The wait is no work, and calls for no rest.
+        let begun = Instant::now() - programmed_in;
         // By the report, the kernel thread decides whether to leave new VIPs to another director.
         if is_full && servers.impaired().next().is_some() {
             self.report_impaired(desired);
@@ -177,18 +176,11 @@ impl Services {
 
     /// The result is kept, because a configuration counts as changed if its pointer differs.
     fn use_balanced_config(&mut self, state: &mut Arc<State>) {
-        // Until the first takeover, the kernel's sync daemon may be keepalived's.
-        let syncs = state.config.global.lvs_sync_daemon.is_some()
-            && (state.groups.is_empty() || !synced_groups(state).is_empty());
         let (from, balanced) = &mut self.balanced;
         if !Arc::ptr_eq(&from.config, &state.config)
             || from.own_real_servers != state.own_real_servers
-            || balanced.global.lvs_sync_daemon.is_some() != syncs
         {
             (*from, *balanced) = (state.clone(), state.balanced_config());
-            if balanced.global.lvs_sync_daemon.is_some() && !syncs {
-                Arc::make_mut(balanced).global.lvs_sync_daemon = None;
-            }
         }
         if !Arc::ptr_eq(balanced, &state.config) {
             Arc::make_mut(state).config = balanced.clone();
@@ -222,16 +214,7 @@ impl Services {
         };
         let Inputs { servers, report, .. } = &self.inputs;
         report.send(Fact::UnansweredServices(of_held(servers.unanswered())));
+        report.send(Fact::Forwarding(servers.forwarding()));
         report.send(Fact::ServersWithoutVip(of_held(servers.without_vip())));
-    }
-}
-
-/// Once a VIP is bound, a packet of a connection that IPVS does not know yet gets a reset.
-fn wait_for_connections(desired: &Desired, before: &Desired) {
-    if let Some(daemon) = &desired.state.config.global.lvs_sync_daemon
-        && desired.open.keys().any(|group| !before.open.contains_key(group))
-        && !handover::wait_until_received(daemon, boot_now().after(RECEIVED_WITHIN))
-    {
-        tracing::warn!("the kernel has not read all synced connections yet, so some may be reset");
     }
 }

@@ -1,13 +1,13 @@
 //! Finds the services whose traffic fails although their checks pass.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_dataplane::connections::tables::stuck_handshakes;
 use leasehold_dataplane::connections::usage;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::handshakes::HandshakeMonitor;
 use leasehold_dataplane::service::{Key, Loads, ReplyMonitor, Service, Table};
-use leasehold_model::{GroupId, Problem};
+use leasehold_model::{BootNanos, GroupId, Problem};
 
 #[derive(Default)]
 pub(super) struct Monitors {
@@ -32,6 +32,13 @@ impl Monitors {
     ) -> BTreeMap<GroupId, Problem> {
         let problem = |key: &Key| table.get(key).map(|it| (it.group, explain(*key, it)));
         self.unanswered.iter().filter_map(problem).collect()
+    }
+
+    /// The groups that get no replies, if the firewall that has `changed` then is the likely cause.
+    pub(super) fn blocked(&self, table: &Table, changed: BootNanos) -> BTreeSet<GroupId> {
+        let is_all_silent = self.replies.is_all_silent(changed, boot_now());
+        let silent = self.unanswered.iter().filter(|_| is_all_silent);
+        silent.filter_map(|key| Some(table.get(key)?.group)).collect()
     }
 
     /// The groups with a DR or TUN real server that lacks a VIP.

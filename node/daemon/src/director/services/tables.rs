@@ -1,27 +1,18 @@
 //! This director's nftables tables beside the balancer, and the repair of all of them after another
 //! program has removed them, as a reload of the firewall does.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
-
 use leasehold_dataplane::balancer::clear_tables;
 use leasehold_dataplane::balancer::tables::{SideRules, SideTables};
 use leasehold_dataplane::capacity::needs_conntrack;
-use leasehold_dataplane::connections::tables::ConnectionTable;
-use leasehold_dataplane::connections::tickle::ClientConnection;
 use leasehold_dataplane::host::kernel_changes::KernelChanges;
 use leasehold_dataplane::service::{Table, closed_ports};
 use leasehold_dataplane::{Balancer, IpvsSysctl, Owned, ServiceRecord};
-use leasehold_node_core::host::tickles::{CONNECTIONS_MAX, ConnectionKind};
-use leasehold_node_core::lease::member::{Desired, synced_groups};
+use leasehold_node_core::lease::member::synced_groups;
 use leasehold_raft::state::{EventKind, State};
-use tokio::sync::mpsc;
 
+use super::connections::Connections;
 use super::packet_rules::Rules;
 use crate::member::events::Reporter;
-
-/// After that, the clients that were found so far are not reset either.
-const LISTED_WITHIN: Duration = Duration::from_secs(30);
 
 pub(super) struct Tables {
     pub(super) rules: Rules,
@@ -31,19 +22,16 @@ pub(super) struct Tables {
     /// The balancer's table or that of the rules is gone. This outlasts a balancer that fails.
     needs_repair: bool,
     reporter: Reporter,
-    /// To the balanced-lists thread: the clients to tickle.
-    tickled: mpsc::Sender<Vec<ClientConnection>>,
 }
 
 impl Tables {
-    pub(super) fn new(reporter: Reporter, tickled: mpsc::Sender<Vec<ClientConnection>>) -> Self {
+    pub(super) fn new(reporter: Reporter) -> Self {
         Self {
             rules: Rules::new(),
             side: SideTables::default(),
             changes: None,
             needs_repair: false,
             reporter,
-            tickled,
         }
     }
 
@@ -92,11 +80,14 @@ impl Tables {
         };
         match balancer {
             Some(Balancer::Nftables(nftables)) => wanted.balanced = nftables.ports(),
-            Some(Balancer::Ipvs(_)) => wanted.closed = closed_ports(services),
+            Some(Balancer::Ipvs(_)) => {
+                (wanted.closed, wanted.has_backup) =
+                    (closed_ports(services), Connections::are_kept(state));
+            }
             // After an error the balancer's table may still be there, or may need its stand-in.
             None if !services.is_empty() => {
-                let SideRules { balanced, tracked, .. } = self.side.wanted();
-                return self.side.put(SideRules { balanced, tracked, ..wanted });
+                let SideRules { balanced, tracked, has_backup, .. } = self.side.wanted();
+                return self.side.put(SideRules { balanced, tracked, has_backup, ..wanted });
             }
             None => {}
         }
@@ -111,7 +102,11 @@ impl Tables {
     }
 
     /// Leaves an event if a table has been repaired since the last call.
-    pub(super) fn report_repairs(&mut self, desired: &Desired, balancer: Option<&mut Balancer>) {
+    pub(super) fn report_repairs(
+        &mut self,
+        connections: &Connections,
+        balancer: Option<&mut Balancer>,
+    ) {
         let has_balancer_table = matches!(balancer, Some(Balancer::Nftables(_)));
         let is_repaired = (balancer.is_some() && std::mem::take(&mut self.needs_repair))
             | self.rules.table.take_repair()
@@ -125,33 +120,15 @@ impl Tables {
         let mut repair = "another program removed or changed the balancer's nftables rules, as a \
                           reload of the firewall does, and they have been written again"
             .to_owned();
-        if is_repaired && (self.rules.table.lacks_copy() || self.side.lacks_copy()) {
+        // Without NAT's hooks, this host has reset the real servers that sent something.
+        let may_have_broken =
+            is_repaired && (self.rules.table.lacks_copy() || self.side.lacks_copy());
+        if may_have_broken {
             repair += "; open connections may have broken meanwhile";
-            self.tickle_clients(desired);
         }
+        connections.handle_repair(may_have_broken);
         tracing::warn!("{repair}");
         self.reporter.report(|node| EventKind::Repaired { node, repair });
-    }
-
-    /// Without NAT's hooks, this host has reset the real servers that sent something. A tickle makes
-    /// their clients find out, and does nothing to a connection that lives.
-    fn tickle_clients(&self, Desired { state, open, .. }: &Desired) {
-        let vips = open.values().flat_map(|plan| plan.vips());
-        let vips = BTreeSet::from_iter(vips.map(|vip| vip.address));
-        if vips.is_empty() || !ConnectionKind::Balanced.is_listed(state) {
-            return;
-        }
-        let table = ConnectionTable::of(state.config.global.dataplane);
-        let tickled = self.tickled.clone();
-        let list = move || match table.clients(&vips, CONNECTIONS_MAX, LISTED_WITHIN) {
-            Ok(clients) => drop(tickled.blocking_send(clients)),
-            Err(error) => {
-                tracing::warn!("the clients of broken connections are not reset: {error}")
-            }
-        };
-        if let Err(error) = std::thread::Builder::new().name("broken-scan".to_owned()).spawn(list) {
-            tracing::warn!(%error, "can't start a scan of balanced connections");
-        }
     }
 
     /// Removes all tables, also those that an earlier run or a saved ruleset has left.

@@ -6,8 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_dataplane::balancer::{expiry, sync_pace};
-use leasehold_dataplane::connections::tickle::ClientConnection;
+use leasehold_dataplane::balancer::expiry;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::host::ipvs_module;
 use leasehold_dataplane::service::{
@@ -18,20 +17,21 @@ use leasehold_dataplane::{
     ServiceRecord, SwallowedSyns,
 };
 use leasehold_model::{
-    BootNanos, Config, Dataplane, GroupId, NodeId, Problem, VirtualServer, overridden_since,
+    BootNanos, Config, Dataplane, ForwardingReport, GroupId, NodeId, Problem, VirtualServer,
+    overridden_since,
 };
-use leasehold_node_core::host::tickles::ConnectionKind;
 use leasehold_node_core::lease::member::{BalancedGroups, Desired, synced_groups};
 use leasehold_node_core::lease::report::ServiceFailures;
-use leasehold_raft::state::State;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 
+use super::connections::Connections;
 use super::error_log::{ErrorLog, by_group};
 use super::forwarding::Forwarding;
 use super::monitors::Monitors;
 use super::sysctls::{Needs, Sysctls};
 use super::tables::Tables;
 use super::wanted::{desired_table, served_here};
+use crate::director::connections::link::ToConnections;
 use crate::member::events::Reporter;
 use crate::support::wake;
 
@@ -49,17 +49,15 @@ pub(crate) struct VirtualServers {
     balancer: Option<(Dataplane, Balancer)>,
     fallback: Fallback,
     drains: Drains,
-    table: Table,
+    table: Arc<Table>,
     loads: watch::Sender<Loads>,
     log: ErrorLog,
     sysctls: Sysctls,
     takeovers: Takeovers,
     sloppy_tcp_until: Option<BootNanos>,
-    awaits_clients_until: Option<BootNanos>,
     tables: Tables,
     swallowed_syns: SwallowedSyns,
-    /// To the balanced-lists thread: the connections that were ended.
-    ended: mpsc::Sender<Vec<ClientConnection>>,
+    connections: Connections,
     /// Groups that can't be served in full.
     failures: ServiceFailures,
     forwarding: Forwarding,
@@ -73,7 +71,7 @@ impl VirtualServers {
         node: NodeId,
         path: &Path,
         loads: watch::Sender<Loads>,
-        ended: mpsc::Sender<Vec<ClientConnection>>,
+        connections: ToConnections,
         reporter: Reporter,
     ) -> std::io::Result<Self> {
         Ok(Self {
@@ -83,15 +81,14 @@ impl VirtualServers {
             sysctls: Sysctls::default(),
             takeovers: Takeovers::default(),
             sloppy_tcp_until: None,
-            awaits_clients_until: None,
-            tables: Tables::new(reporter, ended.clone()),
+            tables: Tables::new(reporter),
             swallowed_syns: SwallowedSyns::default(),
-            ended,
+            connections: Connections::new(connections),
             journal: ServiceRecord::open(path)?,
             balancer: None,
             fallback: Fallback::default(),
             drains: Drains::default(),
-            table: Table::new(),
+            table: Arc::default(),
             failures: ServiceFailures::default(),
             forwarding: Forwarding::default(),
             monitors: Monitors::default(),
@@ -102,7 +99,6 @@ impl VirtualServers {
     /// Whether neither `config` nor the kernel has anything for a load balancer.
     pub(crate) fn is_unused(&self, config: &Config) -> bool {
         config.virtual_servers.is_empty()
-            && config.global.lvs_sync_daemon.is_none()
             && self.journal.keys().is_empty()
             && !self.journal.has(Owned::SyncDaemon)
             && self.tables.rules.is_empty()
@@ -125,7 +121,9 @@ impl VirtualServers {
     /// Notes the leases that have opened or closed since `before`.
     pub(crate) fn handle_leases(&mut self, desired: &Desired, before: &Desired) {
         for (group, _, plan) in desired.open.since(&before.open) {
-            self.takeovers.handle_lease(*group, plan.map(|plan| plan.epoch), boot_now());
+            let (epoch, has_copy) =
+                (plan.map(|plan| plan.epoch), self.connections.has_copy(*group));
+            self.takeovers.handle_lease(*group, epoch, has_copy, boot_now());
         }
     }
 
@@ -149,10 +147,13 @@ impl VirtualServers {
             || !(Arc::ptr_eq(&state.config, &old.config)
                 || state.config.has_same_dependencies(&old.config))
             || state.groups != old.groups
-            || ((self.is_nftables() || state.config.global.lvs_sync_daemon.is_some())
+            || (!state.config.virtual_servers.is_empty()
                 && synced_groups(state) != synced_groups(old))
             || state.members.contains_key(&self.node) != old.members.contains_key(&self.node)
-            || desired.open.since(&before.open).any(|(group, ..)| self.has_services(state, *group))
+            || desired
+                .open
+                .since(&before.open)
+                .any(|(group, ..)| self.balanced_groups.contains(state, *group))
             || self.failures.list().next().is_some()
             || !health.has_same_dead_hosts(health_before)
         {
@@ -167,8 +168,8 @@ impl VirtualServers {
         let excerpt = state.config.excerpt(&names);
         let mut table = desired_table(&excerpt, desired, &served, health);
         table.retain(|key, service| self.table.get(key) != Some(service));
-        // Only `put` knows which services are withheld, and which await their clients.
-        if table.keys().any(|key| self.table.get(key).is_none_or(|known| known.awaits_clients)) {
+        // Only `put` knows which services are withheld.
+        if table.keys().any(|key| !self.table.contains_key(key)) {
             return false;
         }
         let is_done = table.is_empty()
@@ -176,13 +177,10 @@ impl VirtualServers {
                 .balancer
                 .as_mut()
                 .is_some_and(|(_, balancer)| balancer.amend(&table, &self.table));
-        self.table.extend(table);
+        if !table.is_empty() {
+            Arc::make_mut(&mut self.table).extend(table);
+        }
         is_done
-    }
-
-    /// Whether a move of `group` concerns the services. Connection sync follows every lease.
-    fn has_services(&mut self, state: &State, group: GroupId) -> bool {
-        self.balanced_groups.contains(state, group) || state.config.global.lvs_sync_daemon.is_some()
     }
 
     /// Adds and repairs the services of the open groups. Call it before their addresses are bound.
@@ -206,21 +204,16 @@ impl VirtualServers {
         let mut tried = self.failures.due(&proven, boot_now());
         proven.extend(&tried);
         tried.retain(|group| served.insert(*group));
-        self.table = desired_table(config, desired, &served, health);
+        let mut table = desired_table(config, desired, &served, health);
         let has_fallen_back = self.has_fallen_back();
         let is_barred = self.forwarding.firewalld.bars_fallback(config, has_fallen_back);
-        self.fallback
-            .restrict(&mut self.table, is_barred, |group| desired.open.contains_key(&group));
-        self.sloppy_tcp_until = self.takeovers.sloppy_tcp_until(&self.table, boot_now());
-        self.awaits_clients_until = None;
-        if !self.is_ipvs() && ConnectionKind::Balanced.is_listed(state) {
-            self.awaits_clients_until = self.takeovers.await_clients(&mut self.table, boot_now());
-        }
-        let idle = self.table.is_empty() && self.journal.keys().is_empty();
-        let failures = if idle
-            && config.global.lvs_sync_daemon.is_none()
-            && !self.journal.has(Owned::SyncDaemon)
-        {
+        self.fallback.restrict(&mut table, is_barred, |group| desired.open.contains_key(&group));
+        (self.table, self.sloppy_tcp_until) = (Arc::new(table), None);
+        let is_idle = self.table.is_empty()
+            && self.journal.keys().is_empty()
+            && !(self.is_ipvs() && Connections::are_kept(state)
+                || self.journal.has(Owned::SyncDaemon));
+        let failures = if is_idle {
             self.log.handle_failures(Failures::new());
             self.log.handle_global_error(None);
             self.loads.send_replace(Loads::default());
@@ -229,11 +222,7 @@ impl VirtualServers {
             // Write the journal first, so that the cleanup after a crash recognizes these services
             // as ours.
             let all = self.journal.keys().iter().chain(self.recorded_keys()).copied().collect();
-            let noted = self.journal.write(all).and_then(|()| {
-                let wanted = config.global.lvs_sync_daemon.is_some();
-                if wanted { self.journal.note(Owned::SyncDaemon, true) } else { Ok(()) }
-            });
-            if let Err(error) = noted {
+            if let Err(error) = self.journal.write(all) {
                 tracing::warn!(
                     %error,
                     "can't record the virtual servers on disk, so a crash may leave some in the \
@@ -246,33 +235,21 @@ impl VirtualServers {
             self.failures.handle_standby_load(*group);
         }
         self.failures.handle_reconcile(state, &proven, failures, boot_now());
-        self.table.retain(|_, service| !tried.contains(&service.group));
+        Arc::make_mut(&mut self.table).retain(|_, service| !tried.contains(&service.group));
         let loads = self.loads.borrow().clone();
         self.monitors.handle_loads(&self.table, &loads);
     }
 
     /// Programs the table into the kernel. Returns the failures by group.
     fn program(&mut self, desired: &Desired) -> BTreeMap<GroupId, String> {
-        let config = &desired.state.config;
-        let open = desired.open.keys().copied().collect();
-        // Sync only while this node is a member: otherwise it has no services (see `served_here`).
-        let sync = desired.state.members.get(&self.node).and_then(|member| {
-            let sync = service::sync(config, &desired.state.groups, &open)?;
-            Some(service::Sync { daemon: sync.daemon.at(&member.name), ..sync })
-        });
         // Retry once with a new balancer: the old netlink socket may have lost a reply.
-        let pass = self.pass(config, &open, sync.as_ref());
-        match pass.or_else(|_| self.pass(config, &open, sync.as_ref())) {
-            Ok(PassResult { mut failures, sync_error: unsynced, loads, ended, has_others }) => {
-                self.tell_clients(ended);
+        match self.pass(desired).or_else(|_| self.pass(desired)) {
+            Ok(PassResult { mut failures, mut loads, ended, has_others }) => {
+                self.connections.tell_clients(ended);
                 self.switch_sysctls_on(desired, has_others, &mut failures);
-                sync_pace::reconcile(sync.is_some(), &mut self.journal);
+                self.connections.count(&mut loads);
                 self.loads.send_replace(Arc::new(loads));
-                // A sync daemon that could not be stopped stays in the journal.
-                if unsynced.is_none() && sync.is_none() {
-                    drop(self.journal.note(Owned::SyncDaemon, false));
-                }
-                self.log.handle_global_error(unsynced.map(|why| format!("lvs_sync_daemon: {why}")));
+                self.log.handle_global_error(None);
                 let groups = by_group(&self.table, &failures);
                 self.log.handle_failures(failures);
                 groups
@@ -294,61 +271,55 @@ impl VirtualServers {
             return Ok(balancer);
         }
         expiry::restore(&mut self.journal);
-        let end_sync =
-            self.journal.has(Owned::SyncDaemon) && config.global.lvs_sync_daemon.is_none();
-        Balancer::open_alone(choice, self.journal.keys(), end_sync)
+        Balancer::open_alone(choice, &mut self.journal)
     }
 
     /// Programs the table. After an error, the balancer is closed.
-    fn pass(
-        &mut self,
-        config: &Config,
-        open: &BTreeSet<GroupId>,
-        sync: Option<&service::Sync>,
-    ) -> Result<PassResult, BalancerError> {
-        let choice = config.global.dataplane;
-        let end_sync = self.journal.has(Owned::SyncDaemon) && sync.is_none();
+    fn pass(&mut self, Desired { state, open, .. }: &Desired) -> Result<PassResult, BalancerError> {
+        let config = &*state.config;
         let mut balancer = self.open_balancer(config)?;
+        self.connections.prepare(&mut balancer, state, &mut self.journal);
+        let can_write = self.connections.can_write();
+        self.sloppy_tcp_until = self.takeovers.sloppy_tcp_until(&self.table, can_write, boot_now());
         if let Balancer::Ipvs(ipvs) = &mut balancer {
             let is_allowed = config.global.expire_nodest_conn.unwrap_or(true);
-            let expiring = if is_allowed { open } else { &BTreeSet::new() };
+            let expiring = &open.keys().copied().filter(|_| is_allowed).collect();
             let warnings = ipvs.set_expiry(&self.table, expiring, &mut self.journal)?;
             self.log.handle_sysctl_warnings(warnings);
         }
         let services = DesiredServices {
             table: &self.table,
             owned: self.journal.keys(),
-            sync,
-            end_sync,
+            flows: Some(&self.connections.flows),
             timeouts: config.global.lvs_timeouts,
             drain_for: drain_for(config),
         };
         let result = balancer.apply(&services, &mut self.drains, boot_now())?;
-        self.balancer = Some((choice, balancer));
+        self.connections.set_timeout(
+            &mut balancer,
+            (config, &self.table),
+            result.has_others,
+            &mut self.journal,
+        );
+        self.balancer = Some((config.global.dataplane, balancer));
         Ok(result)
     }
 
-    /// Waits until the balancer needs a [`put`](Self::put) to end connections, or because a time
-    /// after a takeover is over.
+    /// Waits until the balancer needs a [`put`](Self::put) to end connections, or because the time
+    /// of `sloppy_tcp` is over.
     pub(crate) async fn needs_pass(&self) {
         let Some((_, balancer)) = &self.balancer else { return std::future::pending().await };
-        let ends = [self.sloppy_tcp_until, self.awaits_clients_until];
         tokio::select! {
             () = balancer.needs_pass() => {}
-            () = wake::at_boot(ends.into_iter().flatten().min()) => {}
+            () = wake::at_boot(self.sloppy_tcp_until) => {}
         }
     }
 
-    fn tell_clients(&self, ended: Vec<ClientConnection>) {
-        if ended.is_empty() {
-            return;
-        }
-        tracing::info!("ended {} connections of real servers that are down", ended.len());
-        if let Err(mpsc::error::TrySendError::Full(_)) = self.ended.try_send(ended) {
-            tracing::warn!(
-                "too many lists of connections are queued, so these clients are not reset"
-            );
-        }
+    /// Call this once the services of `desired` are programmed. Returns when its new VIPs may be bound.
+    pub(crate) async fn restore_connections(&mut self, desired: &Desired, before: &Desired) {
+        self.connections.publish(desired, &self.table, self.balancer.as_ref().map(|(_, it)| it));
+        let opened = desired.open.since(&before.open).filter(|(.., plan)| plan.is_some());
+        self.connections.wait_until_restored(&opened.map(|(group, ..)| *group).collect()).await;
     }
 
     /// Waits until any program has changed the nftables ruleset.
@@ -358,13 +329,14 @@ impl VirtualServers {
 
     /// Returns whether that change takes a full reconcile to repair.
     pub(crate) fn handle_ruleset_change(&mut self) -> bool {
+        self.connections.handle_ruleset_change();
         self.tables.handle_change(self.balancer.as_mut().map(|(_, balancer)| balancer))
     }
 
     /// Does what no takeover waits for. Call it after services are programmed or removed.
     pub(crate) fn follow_up(&mut self, desired: &Desired) {
         let mut balancer = self.balancer.as_mut().map(|(_, balancer)| balancer);
-        self.tables.report_repairs(desired, balancer.as_deref_mut());
+        self.tables.report_repairs(&self.connections, balancer.as_deref_mut());
         let has_firewalld = self.forwarding.firewalld.is_running();
         self.tables.put_side_tables(
             &desired.state,
@@ -373,7 +345,7 @@ impl VirtualServers {
             has_firewalld,
         );
         let is_tracked = self.sysctls.needs(IpvsSysctl::CONNTRACK);
-        let tracked = if is_tracked { &self.table } else { &Table::new() };
+        let tracked = if is_tracked { &*self.table } else { &Table::new() };
         self.swallowed_syns.reconcile(tracked);
     }
 
@@ -440,18 +412,12 @@ impl VirtualServers {
         }
     }
 
-    /// Ends connection sync and removes all of this node's services, as the daemon stops.
+    /// Removes all of this node's services, as the daemon stops.
     pub(crate) fn end(&mut self) {
-        if self.journal.has(Owned::SyncDaemon)
-            && let Some((_, Balancer::Ipvs(ipvs))) = &mut self.balancer
-        {
-            match ipvs.stop_sync() {
-                Ok(()) => drop(self.journal.note(Owned::SyncDaemon, false)),
-                Err(error) => tracing::warn!(%error, "can't stop the IPVS connection sync daemon"),
-            }
+        if let Some((_, Balancer::Ipvs(ipvs))) = &mut self.balancer {
+            ipvs.restore_settings(&mut self.journal);
         }
-        sync_pace::reconcile(false, &mut self.journal);
-        self.table.clear();
+        self.table = Arc::default();
         self.retire();
         self.clear_tables();
     }
@@ -465,6 +431,12 @@ impl VirtualServers {
         let explain =
             |key, service: &_| self.forwarding.explain_silence(key, service, self.is_ipvs());
         self.monitors.unanswered(&self.table, explain)
+    }
+
+    /// `None` without NAT services.
+    pub(crate) fn forwarding(&self) -> Option<ForwardingReport> {
+        let blocked = self.monitors.blocked(&self.table, self.forwarding.changed_at?);
+        Some(ForwardingReport { dropping: self.forwarding.dropping(), blocked })
     }
 
     /// The groups with a DR or TUN real server that lacks a VIP.

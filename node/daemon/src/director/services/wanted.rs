@@ -19,22 +19,13 @@ pub(super) fn desired_table(
     table
 }
 
-/// The groups whose services belong in this kernel: the open groups, and the [`synced_groups`] if a
-/// standby needs their services before a takeover.
-///
-/// - With nftables, loading them takes too long for a takeover. No packet reaches them meanwhile.
-/// - With `lvs_sync_daemon`, the kernel links a synced connection to its real server only when a sync
-///   message arrives, and it can't tunnel a connection without that link. The fence keeps clients away
-///   from groups that are not open.
+/// The groups whose services belong in this kernel: the open groups, and with nftables all
+/// [`synced_groups`], since loading them takes too long for a takeover. No packet reaches them meanwhile.
 pub(super) fn served_here(node: NodeId, desired: &Desired, is_nftables: bool) -> BTreeSet<GroupId> {
     let state = &desired.state;
     if !state.members.contains_key(&node) {
         return BTreeSet::new();
     }
     let open = desired.open.keys().copied();
-    match (is_nftables, state.config.global.lvs_sync_daemon.is_some()) {
-        (true, _) => open.chain(synced_groups(state)).collect(),
-        (false, true) => synced_groups(state),
-        (false, false) => open.collect(),
-    }
+    if is_nftables { open.chain(synced_groups(state)).collect() } else { open.collect() }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use leasehold_dataplane::connections::tickle::{ClientConnection, decode, encode};
 use leasehold_model::{NodeId, Role};
-use leasehold_node_core::host::tickles::{ByVip, ConnectionKind, Tickles, Version};
+use leasehold_node_core::host::tickles::{ByVip, Tickles, Version, recipients};
 use leasehold_node_lease::calling_node;
 use leasehold_proto::peer::tickles_client::TicklesClient;
 use leasehold_proto::peer::{ConnectionList, ConnectionLists, StoreResponse, tickles_server};
@@ -26,7 +26,6 @@ const LAST_CALL_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Sends each other director the lists that it lacks, with one call at a time.
 pub(super) struct ListSender {
-    kind: ConnectionKind,
     raft: RaftNode,
     connections: Connections,
     /// What each director has, and which of its incarnations has it.
@@ -37,17 +36,17 @@ pub(super) struct ListSender {
 }
 
 impl ListSender {
-    pub(super) fn new(kind: ConnectionKind, raft: RaftNode, channels: Arc<dyn Channels>) -> Self {
+    pub(super) fn new(raft: RaftNode, channels: Arc<dyn Channels>) -> Self {
         let connections = Connections::new(channels, |endpoint, connects_within| {
             tuned(endpoint, KEEPALIVE_TIMEOUT.max(connects_within)).connect_timeout(connects_within)
         });
         let (delivered, in_flight, calls) = Default::default();
-        Self { kind, raft, connections, delivered, in_flight, calls }
+        Self { raft, connections, delivered, in_flight, calls }
     }
 
     pub(super) fn send_changes(&mut self, tickles: &Tickles) {
         let state = self.raft.state().borrow().clone();
-        for (node, member) in self.kind.recipients(&state, self.raft.node()) {
+        for (node, member) in recipients(&state, self.raft.node()) {
             if self.in_flight.contains_key(&node) {
                 continue;
             }
@@ -61,7 +60,7 @@ impl ListSender {
                     self.connections.to(node, &member.address, self.raft.connection_timeout())
             {
                 self.in_flight.insert(node, (member.incarnation, tickles.version()));
-                let call = store(self.kind, transport, message);
+                let call = store(transport, message);
                 self.calls.spawn(async move { (node, call.await) });
             }
         }
@@ -94,10 +93,10 @@ impl ListSender {
 }
 
 /// For the guard. If this fails, the other directors have the lists of the last scan.
-pub(crate) async fn send_once(kind: ConnectionKind, transport: Transport, lists: &ByVip) {
+pub(crate) async fn send_once(transport: Transport, lists: &ByVip) {
     let message = message(lists.iter().map(|(vip, connections)| (*vip, connections.as_slice())));
     if !message.lists.is_empty() {
-        let _ = tokio::time::timeout(LAST_CALL_TIMEOUT, store(kind, transport, message)).await;
+        let _ = tokio::time::timeout(LAST_CALL_TIMEOUT, store(transport, message)).await;
     }
 }
 
@@ -109,56 +108,35 @@ fn message<'a>(lists: impl Iterator<Item = (IpAddr, &'a [ClientConnection])>) ->
     ConnectionLists { lists: lists.collect() }
 }
 
-async fn store(kind: ConnectionKind, transport: Transport, message: ConnectionLists) -> bool {
-    let mut client = TicklesClient::new(transport);
-    let stored = match kind {
-        ConnectionKind::Local => client.store(message).await,
-        ConnectionKind::Balanced => client.store_balanced(message).await,
-    };
+async fn store(transport: Transport, message: ConnectionLists) -> bool {
+    let stored = TicklesClient::new(transport).store(message).await;
     stored
         .inspect_err(|error| tracing::debug!(%error, "could not send lists of connections"))
         .is_ok()
 }
 
-/// Passes the other directors' lists to the thread for their kind.
+/// Passes the other directors' lists to the tickles thread.
 #[derive(Clone)]
 pub(crate) struct ListReceiver {
     state: watch::Receiver<Arc<State>>,
-    local: mpsc::Sender<(NodeId, ByVip)>,
-    balanced: mpsc::Sender<(NodeId, ByVip)>,
+    queue: mpsc::Sender<(NodeId, ByVip)>,
 }
 
-/// The other ends of a [`ListReceiver`]'s queues.
-pub(crate) struct ReceivedLists {
-    pub(crate) local: mpsc::Receiver<(NodeId, ByVip)>,
-    pub(crate) balanced: mpsc::Receiver<(NodeId, ByVip)>,
-}
-
-type Stored = tonic::Result<Response<StoreResponse>>;
-
-#[tonic::async_trait]
-impl tickles_server::Tickles for ListReceiver {
-    async fn store(&self, request: Request<ConnectionLists>) -> Stored {
-        self.pass_on(request, &self.local)
-    }
-
-    async fn store_balanced(&self, request: Request<ConnectionLists>) -> Stored {
-        self.pass_on(request, &self.balanced)
-    }
-}
+pub(crate) type ReceivedLists = mpsc::Receiver<(NodeId, ByVip)>;
 
 impl ListReceiver {
     pub(crate) fn new(state: watch::Receiver<Arc<State>>) -> (Self, ReceivedLists) {
-        let (to_local, local) = mpsc::channel(super::QUEUED_LISTS);
-        let (to_balanced, balanced) = mpsc::channel(super::QUEUED_LISTS);
-        (Self { state, local: to_local, balanced: to_balanced }, ReceivedLists { local, balanced })
+        let (queue, received) = mpsc::channel(super::QUEUED_LISTS);
+        (Self { state, queue }, received)
     }
+}
 
-    fn pass_on(
+#[tonic::async_trait]
+impl tickles_server::Tickles for ListReceiver {
+    async fn store(
         &self,
         request: Request<ConnectionLists>,
-        queue: &mpsc::Sender<(NodeId, ByVip)>,
-    ) -> Stored {
+    ) -> tonic::Result<Response<StoreResponse>> {
         let owner = calling_node(request.extensions())?;
         let role = self.state.borrow().members.get(&owner).map(|member| member.role);
         if role != Some(Role::Director) {
@@ -170,7 +148,7 @@ impl ListReceiver {
                 vip.parse().map_err(|_| Status::invalid_argument("a VIP is not an address"))?;
             lists.insert(vip, decode(vip, &connections).collect());
         }
-        let queued = queue.try_send((owner, lists));
+        let queued = self.queue.try_send((owner, lists));
         queued.map_err(|_| Status::unavailable("this member takes no lists now"))?;
         Ok(Response::new(StoreResponse {}))
     }

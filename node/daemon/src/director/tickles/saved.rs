@@ -4,18 +4,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
 use leasehold_dataplane::connections::tickle::ClientConnection;
-use leasehold_node_core::host::tickles::{ByVip, ConnectionKind, by_vip};
+use leasehold_node_core::host::tickles::{ByVip, by_vip};
 use leasehold_raft::identity::SavedFile;
 
-fn file(kind: ConnectionKind) -> SavedFile {
-    match kind {
-        ConnectionKind::Local => SavedFile::CONNECTIONS,
-        ConnectionKind::Balanced => SavedFile::BALANCED_CONNECTIONS,
-    }
-}
+const FILE: SavedFile = SavedFile::CONNECTIONS;
 
-pub(crate) fn save<'a>(
-    kind: ConnectionKind,
+pub(super) fn save<'a>(
     data_dir: &Path,
     lists: impl Iterator<Item = (IpAddr, &'a [ClientConnection])>,
 ) {
@@ -24,15 +18,15 @@ pub(crate) fn save<'a>(
     };
     let all = Vec::from_iter(lists.flat_map(|(_, connections)| connections).map(ends));
     if !all.is_empty()
-        && let Err(error) = file(kind).save(data_dir, &all)
+        && let Err(error) = FILE.save(data_dir, &all)
     {
         tracing::warn!("{error}; the next start resets no earlier client");
     }
 }
 
 /// Reads and removes the file.
-pub(super) fn take(kind: ConnectionKind, data_dir: &Path) -> ByVip {
-    let all: Vec<[SocketAddr; 2]> = file(kind).read(data_dir);
-    file(kind).remove(data_dir);
+pub(super) fn take(data_dir: &Path) -> ByVip {
+    let all: Vec<[SocketAddr; 2]> = FILE.read(data_dir);
+    FILE.remove(data_dir);
     by_vip(all.into_iter().map(|[vip, client]| ClientConnection::new(vip, client)))
 }

@@ -74,8 +74,8 @@ fn with_module_paths(filter: &str) -> String {
         }
         let (name, rest) = rest.split_at(rest.find([':', '=', '[']).unwrap_or(rest.len()));
         let folder = match name {
-            "adverts" | "guard" | "handover" | "health" | "kernel" | "lease" | "notify"
-            | "script" | "services" | "tracking" | "vrrp" => "director",
+            "adverts" | "guard" | "health" | "kernel" | "lease" | "notify" | "script"
+            | "services" | "tracking" | "vrrp" => "director",
             "dial" | "events" | "own_address" => "member",
             "http" | "metrics" => "api",
             "log" | "priority" | "thread" => "support",

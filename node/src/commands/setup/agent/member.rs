@@ -82,6 +82,10 @@ pub(super) fn objection_to_stop(target: &Target, unit: &Unit) -> Option<String> 
     judge(target, unit, objection)
 }
 
+pub(super) fn missing_copy(target: &Target, unit: &Unit) -> Option<String> {
+    judge(target, unit, |status| status.missing_copy(status.own_name()))
+}
+
 fn objection(status: &Status) -> Option<String> {
     status.objections(status.own_name()).into_iter().next().map(|objection| objection.reason)
 }

@@ -95,6 +95,8 @@ pub(super) enum Request {
     /// Why the unit's cluster falls short of this.
     Obstacle(Unit, Readiness),
     ObjectionToStop(Unit),
+    /// Which successor still lacks its copy of the connections.
+    MissingCopy(Unit),
     Rehearse(Box<Config>),
     Status(Unit),
     Uninstall(Action),
@@ -159,6 +161,7 @@ fn handle(
         Request::Start(unit) => to_value(member::start(&unit)?),
         Request::RestartIfOutdated(unit) => to_value(member::restart_if_outdated(&unit)?),
         Request::Obstacle(unit, wanted) => to_value(member::obstacle(target, &unit, wanted)),
+        Request::MissingCopy(unit) => to_value(member::missing_copy(target, &unit)),
         Request::ObjectionToStop(unit) => to_value(member::objection_to_stop(target, &unit)),
         Request::Rehearse(config) => {
             to_value(migrate::rehearse_unless_configured(target, &config)?)

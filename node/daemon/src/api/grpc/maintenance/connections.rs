@@ -8,9 +8,11 @@ use std::time::Duration;
 use futures::future::try_join_all;
 use leasehold_dataplane::checker::RealServerState;
 use leasehold_dataplane::connections::tables::ConnectionTable;
-use leasehold_dataplane::service::Key;
+use leasehold_dataplane::fence::boot_now;
+use leasehold_dataplane::service::{Flow, Key};
 use leasehold_model::{NodeId, Protocol, RealName, RealServer, VirtualServer};
 use leasehold_node_config::servers;
+use leasehold_node_core::host::copies::Copies;
 use leasehold_proto::control::{CountConnectionsRequest, CountConnectionsResponse};
 use leasehold_raft::state::State;
 use tonic::Status;
@@ -21,9 +23,10 @@ use crate::api::status::virtual_servers::load;
 
 type Count = Result<CountConnectionsResponse, Status>;
 
-/// The kernel's count lacks the half-closed connections, and IPVS's includes unanswered SYNs. Reading
-/// the table is slow, so it is left until the count has fallen to this number.
+/// Without records, the table is read. That is slow, so it is left until IPVS's own count has fallen
+/// to this number, and given up after this time.
 const READ_UP_TO: u32 = 1000;
+const READ_WITHIN: Duration = Duration::from_secs(10);
 
 impl ControlService {
     pub(crate) async fn count_open_connections(&self, request: CountConnectionsRequest) -> Count {
@@ -96,29 +99,31 @@ impl ControlService {
         let matches = state.config.service_matches(server);
         let keys = Vec::from_iter(matches.into_iter().map(|found| Key::new(found, server)));
         let loads = self.view.loads.borrow().clone();
-        let active = load(&keys, address, &loads).map_or(0, |load| load.active);
-        let only_udp = |key: &Key| matches!(key, Key::Address { protocol: Protocol::Udp, .. });
-        let open = if active > READ_UP_TO || keys.iter().all(only_udp) {
-            active.into()
-        } else {
-            let table = ConnectionTable::of(state.config.global.dataplane);
-            let port_set = server.port_set();
-            let is_persistent = server.persistence.is_some();
-            let read = move || {
-                let mut open = 0;
-                let read = table.read(Duration::MAX, |flow| {
-                    let is_of =
-                        |key: &Key| flow.is_of(*key, port_set.as_ref(), is_persistent, address);
-                    open += u64::from(keys.iter().any(is_of) && flow.is_open_connection());
-                    ControlFlow::Continue(())
-                });
-                read.map(|()| open)
-            };
-            tokio::task::spawn_blocking(read).await.map_err(internal)?.map_err(|error| {
-                Status::unavailable(format!("the connection table can't be read: {error}"))
-            })?
+        let load = load(&keys, address, &loads).unwrap_or_default();
+        if keys.iter().all(|key| matches!(key, Key::Address { protocol: Protocol::Udp, .. })) {
+            return Ok(load.active.into());
+        }
+        let (services, port_set, is_persistent) =
+            (keys.clone(), server.port_set(), server.persistence.is_some());
+        let is_open = move |flow: &Flow| {
+            let is_of = |key: &Key| flow.is_of(*key, port_set.as_ref(), is_persistent, address);
+            flow.is_open_connection() && keys.iter().any(is_of)
         };
-        Ok(open)
+        let is_counted = is_open.clone();
+        let count = move |copies: &Copies| {
+            Some(copies.flows(&services, boot_now())?.filter(is_counted).count())
+        };
+        match self.view.connections.read(false, count).await {
+            // IPVS tells of its newest connection late, and never of a real server's reset. Its own
+            // count takes the half-closed connections for inactive.
+            Some(open) if loads.has_traffic => Ok((open as u64)
+                .clamp(load.active.into(), u64::from(load.active) + u64::from(load.inactive))),
+            Some(open) => Ok(open as u64),
+            None if loads.has_traffic && load.active > READ_UP_TO => Ok(load.active.into()),
+            None => {
+                count_in_table(ConnectionTable::of(state.config.global.dataplane), is_open).await
+            }
+        }
     }
 
     async fn count_on(
@@ -139,6 +144,24 @@ impl ControlService {
             }
         }
     }
+}
+
+async fn count_in_table(
+    table: ConnectionTable,
+    is_open: impl Fn(&Flow) -> bool + Send + 'static,
+) -> Result<u64, Status> {
+    let read = move || {
+        let mut open = 0;
+        let read = table.read(READ_WITHIN, |flow| {
+            open += u64::from(is_open(&flow));
+            ControlFlow::Continue(())
+        });
+        read.map(|()| open)
+    };
+    let read = tokio::task::spawn_blocking(read).await.map_err(internal)?;
+    read.map_err(|error| {
+        Status::unavailable(format!("the connection table can't be read: {error}"))
+    })
 }
 
 /// The directors that serve `server`. `None` if one of its instances has no holder: its connections

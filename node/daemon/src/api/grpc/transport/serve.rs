@@ -7,6 +7,7 @@ use leasehold_model::NodeId;
 use leasehold_node_lease::{LeaseService, calling_node};
 use leasehold_proto::control::control_server::ControlServer;
 use leasehold_proto::peer::admission_server::AdmissionServer;
+use leasehold_proto::peer::copies_server::CopiesServer;
 use leasehold_proto::peer::lease_server::LeaseServer;
 use leasehold_proto::peer::tickles_server::TicklesServer;
 use leasehold_raft::identity::{Authenticator, Caller};
@@ -29,6 +30,7 @@ use crate::api::grpc::control::ControlService;
 use crate::api::grpc::members::admission::AdmissionService;
 use crate::api::limits::MESSAGE_LIMIT;
 use crate::api::status::view::View;
+use crate::director::connections::exchange::CopyReceiver;
 use crate::director::tickles::exchange::ListReceiver;
 
 /// The size limit of a join request, which has only a token, a name, an address and a CSR.
@@ -40,6 +42,7 @@ const STREAMS: u32 = 256;
 pub(crate) struct Services {
     pub(crate) lease: LeaseService,
     pub(crate) lists: ListReceiver,
+    pub(crate) copies: CopyReceiver,
     pub(crate) admission: AdmissionService,
     pub(crate) control: ControlService,
     /// The runtime for control API calls.
@@ -96,6 +99,7 @@ pub(crate) async fn peers(
         .max_concurrent_streams(Some(STREAMS))
         .add_service(InterceptedService::new(consensus, nodes.clone()))
         .add_service(InterceptedService::new(lists, nodes.clone()))
+        .add_service(InterceptedService::new(CopiesServer::new(services.copies), nodes.clone()))
         .add_service(InterceptedService::new(lease, nodes))
         .add_service(admission)
         .add_service(InterceptedService::new(control, anyone.clone()))

@@ -5,8 +5,6 @@ use leasehold_raft::state::State;
 
 const WITH_NAT: &str =
     "it is reached by source NAT, so it sees the holder's address in place of the client's";
-const WITH_SYNC: &str =
-    "; remove lvs_sync_daemon, or its connections hang when it becomes the holder";
 
 pub(crate) fn warn<'a>(
     config: &Config,
@@ -16,12 +14,11 @@ pub(crate) fn warn<'a>(
     let members = state.members.iter().filter(|_| state.has_several_directors());
     let warnings = members.filter_map(|(&node, member)| {
         let (_, real) = *config.replying_from_vip(&report(node)?.own_addresses).first()?;
-        let sync = if config.global.lvs_sync_daemon.is_some() { WITH_SYNC } else { "" };
         let address = real.address;
         let name = &member.name;
         Some(format!(
             "real server {address} is the director {name}, and only the holder may send from a \
-             VIP; {WITH_NAT}{sync}"
+             VIP; {WITH_NAT}"
         ))
     });
     warnings.collect()

@@ -1,0 +1,173 @@
+//! Listens to what conntrack and IPVS tell of their connections.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::os::fd::AsFd;
+use std::time::{Duration, Instant};
+
+use leasehold_dataplane_core::connection::{Record, Scope, Source, State};
+use netlink_packet_core::NetlinkBuffer;
+use netlink_sys::Socket;
+use netlink_sys::protocols::NETLINK_NETFILTER;
+use nix::sys::socket::{setsockopt, sockopt};
+use socket2::{Domain, Type};
+
+use super::ipvs;
+use crate::balancer::sync_daemons::{GROUP, MASTER_PORT};
+use crate::connections::conntrack::{Entry, number};
+use crate::netlink::raw::{self, Reply};
+use crate::sockets::readable;
+
+/// A socket holds the events of about a second at 10,000 new connections a second.
+const BUFFER: usize = 32 << 20;
+/// The most events of each kind that are read at a time, so that a flood delays no other work for long.
+const READ_MAX: usize = 8192;
+
+/// An idle kernel sends a full message after 20 ms.
+const PUSHED_WITHIN: Duration = Duration::from_millis(100);
+
+#[derive(Clone, Copy, Debug)]
+pub enum Event {
+    Changed(Record, Source),
+    /// The kernel had no room for some of conntrack's events.
+    Overflow,
+}
+
+#[derive(Debug, Default)]
+pub struct Events {
+    conntrack: Option<Socket>,
+    /// With the master daemon's address.
+    sync: Option<(UdpSocket, SocketAddr)>,
+    datagram: Vec<u8>,
+}
+
+impl Events {
+    /// Opens the sockets that `scope` needs, and closes the others. Conntrack makes no events for an
+    /// entry that began while nobody listened.
+    ///
+    /// # Errors
+    /// If a socket can't be opened.
+    pub fn listen(&mut self, scope: &Scope, master: Option<SocketAddr>) -> io::Result<()> {
+        self.sync.take_if(|(_, known)| Some(*known) != master);
+        if let Some(master) = master.filter(|_| self.sync.is_none()) {
+            self.sync = Some((hear(master)?, master));
+        }
+        self.conntrack.take_if(|_| !scope.uses_conntrack());
+        if scope.uses_conntrack() && self.conntrack.is_none() {
+            self.conntrack = Some(subscribe()?);
+        }
+        Ok(())
+    }
+
+    /// Waits until there are events. Cancelling this loses nothing.
+    pub async fn arrived(&self) {
+        let wait = async |socket: Option<_>| match socket {
+            Some(socket) if readable(socket).await.is_ok() => {}
+            Some(_) | None => std::future::pending().await,
+        };
+        tokio::select! {
+            () = wait(self.conntrack.as_ref().map(Socket::as_fd)) => {}
+            () = wait(self.sync.as_ref().map(|(socket, _)| socket.as_fd())) => {}
+        }
+    }
+
+    /// Passes on the waiting events, except those that the netlink port `own` has caused. Returns
+    /// whether that was all.
+    pub fn read(&mut self, own: Option<u32>, mut each: impl FnMut(Event)) -> bool {
+        self.read_conntrack(own, &mut each) & self.read_sync(&mut each)
+    }
+
+    fn read_conntrack(&mut self, own: Option<u32>, each: &mut impl FnMut(Event)) -> bool {
+        let Some(socket) = &self.conntrack else { return true };
+        self.datagram.reserve(raw::DATAGRAM_MAX);
+        for _ in 0..READ_MAX {
+            self.datagram.clear();
+            match socket.recv(&mut self.datagram, 0) {
+                Ok(_) => conntrack_event(&self.datagram, own).into_iter().for_each(&mut *each),
+                Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => each(Event::Overflow),
+                Err(_) => return true,
+            }
+        }
+        false
+    }
+
+    fn read_sync(&self, each: &mut impl FnMut(Event)) -> bool {
+        let Some((socket, _)) = &self.sync else { return true };
+        let mut message = [0; 2048];
+        for _ in 0..READ_MAX {
+            let Ok(length) = socket.recv(&mut message) else { return true };
+            for connection in leasehold_ipvs::synced(&message[..length]) {
+                each(Event::Changed(ipvs::record(&connection), Source::IpvsSync));
+            }
+        }
+        false
+    }
+
+    /// IPVS holds its newest entry back for up to 3 s. This makes it tell at once, and passes on what it
+    /// has told. It blocks for a moment.
+    ///
+    /// # Errors
+    /// If the kernel refuses, or does not tell in time.
+    pub fn read_newest(&self, scope: &Scope, mut each: impl FnMut(Event)) -> io::Result<()> {
+        if self.sync.is_none() {
+            return Ok(());
+        }
+        let filler = ipvs::send_filler(scope)?;
+        let until = Instant::now() + PUSHED_WITHIN;
+        let mut has_arrived = false;
+        while Instant::now() < until {
+            self.read_sync(&mut |event| {
+                has_arrived |= matches!(event, Event::Changed(record, _) if record.vip == filler);
+                each(event);
+            });
+            if has_arrived {
+                return Ok(());
+            }
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        Err(io::Error::new(io::ErrorKind::TimedOut, "IPVS's sync daemon sends nothing on lo"))
+    }
+}
+
+fn conntrack_event(datagram: &[u8], own: Option<u32>) -> Option<Event> {
+    NetlinkBuffer::new_checked(datagram).ok().filter(|it| Some(it.port_number()) != own)?;
+    let Reply::Object { kind, attributes } = raw::replies(datagram).next()? else { return None };
+    let mut record = Entry::parse(attributes)?.record()?;
+    if libc::c_int::from(kind) == number::DELETE && record.state != State::Closed {
+        record.state = State::Lost;
+    }
+    Some(Event::Changed(record, Source::Conntrack))
+}
+
+fn subscribe() -> io::Result<Socket> {
+    let mut socket = Socket::new(NETLINK_NETFILTER)?;
+    socket.set_non_blocking(true)?;
+    enlarge(&socket)?;
+    socket.bind_auto()?;
+    for group in [
+        libc::NFNLGRP_CONNTRACK_NEW,
+        libc::NFNLGRP_CONNTRACK_UPDATE,
+        libc::NFNLGRP_CONNTRACK_DESTROY,
+    ] {
+        socket.add_membership(group.unsigned_abs())?;
+    }
+    Ok(socket)
+}
+
+fn hear(master: SocketAddr) -> io::Result<UdpSocket> {
+    let socket = socket2::Socket::new(Domain::IPV4, Type::DGRAM.nonblocking(), None)?;
+    socket.set_reuse_address(true)?;
+    socket.bind_device(Some(b"lo"))?;
+    enlarge(&socket)?;
+    socket.bind(&SocketAddr::from((GROUP, MASTER_PORT)).into())?;
+    socket.join_multicast_v4(&GROUP, &Ipv4Addr::LOCALHOST)?;
+    // From now on the kernel drops what others send.
+    socket.connect(&master.into())?;
+    Ok(socket.into())
+}
+
+/// In a container, the host's limit applies.
+fn enlarge(socket: &impl AsFd) -> io::Result<()> {
+    let forced = setsockopt(socket, sockopt::RcvBufForce, &BUFFER);
+    Ok(forced.or_else(|_| setsockopt(socket, sockopt::RcvBuf, &BUFFER))?)
+}

@@ -1,0 +1,90 @@
+//! Writes records into the kernel's tables, and erases their entries. All calls block for a moment.
+
+use std::io;
+
+use leasehold_dataplane_core::connection::{Backend, Record, Scope};
+
+use super::conntrack::Entries;
+use super::ipvs::{self, Backup};
+use super::persistence;
+use crate::netlink::nftables::NftSocket;
+
+/// Opens what it needs at its first use.
+#[derive(Debug, Default)]
+pub struct Writer {
+    conntrack: Option<Entries>,
+    nftables: Option<NftSocket>,
+    backup: Option<Backup>,
+}
+
+impl Writer {
+    /// Writes a slice of records, after their services. Returns those that conntrack has refused.
+    ///
+    /// # Errors
+    /// If the kernel can't be reached. Any of the records may be missing then.
+    pub fn write(
+        &mut self,
+        records: &[Record],
+        scope: &Scope,
+    ) -> io::Result<Vec<(Record, io::Error)>> {
+        // Conntrack's entry comes first. Without it, a packet that IPVS knows would get a new source.
+        let is_tracked =
+            |record: &&Record| scope.place(record).is_some_and(|it| scope.is_tracked(record, it));
+        let tracked = Vec::from_iter(records.iter().filter(is_tracked).copied());
+        let refused = match tracked.is_empty() {
+            true => Vec::new(),
+            false => {
+                opened(&mut self.conntrack, Entries::open)?.write(&tracked, scope.is_ipvs())?
+            }
+        };
+        match &scope.backend {
+            Backend::Nftables(tags) => {
+                let templates =
+                    Vec::from_iter(records.iter().filter(|it| it.kind.is_template()).copied());
+                let socket = opened(&mut self.nftables, NftSocket::open)?;
+                // The connections do not depend on them.
+                if let Err(error) = persistence::write(socket, &templates, scope, tags) {
+                    tracing::warn!(%error, "persistent clients may get another real server");
+                }
+            }
+            Backend::Ipvs { timeouts, .. } => {
+                let wanted =
+                    records.iter().filter(|record| refused.iter().all(|(it, _)| it != *record));
+                let entries = wanted.filter_map(|record| ipvs::entry(record, scope, timeouts));
+                opened(&mut self.backup, Backup::start)?.write(entries)?;
+            }
+        }
+        Ok(refused)
+    }
+
+    /// Erases the entries of a slice of records.
+    ///
+    /// # Errors
+    /// If the kernel refuses.
+    pub fn erase(&mut self, records: &[Record], scope: &Scope) -> io::Result<()> {
+        if scope.is_ipvs() {
+            // IPVS deletes conntrack's entry with its own.
+            return opened(&mut self.backup, Backup::start)?
+                .write(records.iter().map(ipvs::expiring));
+        }
+        let connections =
+            Vec::from_iter(records.iter().filter(|it| !it.kind.is_template()).copied());
+        opened(&mut self.conntrack, Entries::open)?.erase(&connections)
+    }
+
+    /// Call this when nothing more is to be written or erased for now.
+    pub fn rest(&mut self) {
+        self.backup = None;
+    }
+
+    /// The netlink port that conntrack's events name if this writer has caused them.
+    #[must_use]
+    pub fn port(&self) -> Option<u32> {
+        self.conntrack.as_ref().map(|entries| entries.port)
+    }
+}
+
+fn opened<T>(kept: &mut Option<T>, open: impl FnOnce() -> io::Result<T>) -> io::Result<&mut T> {
+    let value = kept.take().map_or_else(open, Ok)?;
+    Ok(kept.insert(value))
+}

@@ -1,0 +1,197 @@
+//! Writes a new holder's records into its kernel, a slice at a time.
+
+use std::time::Duration;
+
+use leasehold_dataplane_core::connection::{
+    Fate, Held, Id, Kind, Origin, Record, SPARE_PORTS, State, Target,
+};
+use leasehold_model::{BootNanos, GroupId};
+
+use super::Copies;
+
+/// The most records of a slice, and the most that are looked at for it. A slice takes about a
+/// millisecond, and fits the socket of IPVS's backup daemon.
+const SLICE: usize = 256;
+const LOOKED_AT: usize = 4096;
+
+/// A small table is usually written before the hold could be loaded.
+const SMALL: usize = 1000;
+const HOLD_AFTER: Duration = Duration::from_millis(10);
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Restore {
+    stage: Stage,
+    last: Option<Id>,
+    /// From when the hold is needed.
+    holds_at: BootNanos,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// What a new client could disturb: templates, UDP flows, and connections with a spare port.
+    Urgent,
+    Rest,
+    /// After a reload of the firewall, which leaves conntrack's entries.
+    Templates,
+    /// The late records, and the events that the last slice has caused.
+    Done,
+}
+
+impl Restore {
+    pub(super) fn all(records: usize, now: BootNanos) -> Self {
+        let holds_at = if records < SMALL { now.after(HOLD_AFTER) } else { now };
+        Self { stage: Stage::Urgent, last: None, holds_at }
+    }
+
+    fn is_slow(&self, now: BootNanos) -> bool {
+        now >= self.holds_at
+    }
+}
+
+fn is_urgent(record: &Record) -> bool {
+    record.kind != Kind::Tcp
+        || (record.has_source_nat() && SPARE_PORTS.contains(&record.source.port()))
+}
+
+impl Copies {
+    #[must_use]
+    pub fn is_restoring(&self) -> bool {
+        self.served().any(|(_, held)| held.restore.is_some())
+    }
+
+    /// The next records to write. Write them, and handle the waiting events, before any other call.
+    pub fn take_writes(&mut self, now: BootNanos) -> Vec<Record> {
+        let restores = self.served().filter_map(|(group, held)| Some((group, held.restore?)));
+        let Some((group, restore)) = restores.min_by_key(|(_, it)| it.stage as u8) else {
+            return Vec::new();
+        };
+        let (mut due, mut last) = (Vec::new(), None);
+        for stored in self.store.after(group, restore.last).take(LOOKED_AT) {
+            let record = stored.record;
+            let is_due = match restore.stage {
+                Stage::Urgent => stored.origin == Origin::Copy && is_urgent(&record),
+                Stage::Rest => stored.origin == Origin::Copy && !is_urgent(&record),
+                Stage::Templates => record.kind.is_template(),
+                Stage::Done => break,
+            };
+            last = Some(record.id());
+            due.extend(is_due.then_some(record));
+            if due.len() == SLICE {
+                break;
+            }
+        }
+        let held = self.held.get_mut(&group).expect("it is served");
+        if restore.stage == Stage::Done {
+            due = held.late.split_off(held.late.len().saturating_sub(SLICE));
+            let is_current = |it: &Record| {
+                self.store.get(group, it.id()).is_some_and(|it| it.origin == Origin::Copy)
+            };
+            last = due.first().map(Record::id);
+            due.retain(is_current);
+        }
+        let stage = match (restore.stage, last) {
+            (stage, Some(_)) => Some(stage),
+            (Stage::Urgent, None) => Some(Stage::Rest),
+            (Stage::Rest | Stage::Templates, None) => Some(Stage::Done),
+            (Stage::Done, None) => None,
+        };
+        held.restore = stage.map(|stage| Restore { stage, last, ..restore });
+        due.retain(|record| {
+            let fate = self.scope.fate(record);
+            match fate {
+                Fate::Write => {}
+                // An entry from an earlier lease may still lead to the dead server.
+                _ if self.scope.is_stale(record) => self.end(group, record, now),
+                Fate::Tell => {
+                    if record.state == State::Lost && !self.scope.is_ipvs() {
+                        self.upkeep.erase(group, record, now);
+                    }
+                    self.tell(record);
+                    self.lose(group, record, now);
+                }
+                Fate::Forget => self.remove(group, record, now),
+            }
+            fate == Fate::Write
+        });
+        due
+    }
+
+    /// Takes what a standby knows beyond this holder. The idle connections among these are still in time.
+    pub(super) fn take_rest(&mut self, group: GroupId, records: &[Record], now: BootNanos) {
+        for record in records {
+            if self.store.get(group, record.id()).is_none() {
+                self.learn(group, record, None, Origin::Copy, now);
+                self.held.entry(group).and_modify(|held| {
+                    held.late.push(*record);
+                    held.restore.get_or_insert(Restore {
+                        stage: Stage::Done,
+                        last: None,
+                        holds_at: now,
+                    });
+                });
+            }
+        }
+    }
+
+    /// Takes records that the kernel has refused.
+    pub fn handle_unwritten(&mut self, records: &[Record], now: BootNanos) {
+        for record in records {
+            let Some(group) = self.scope.place(record).map(|it| it.service.group) else { continue };
+            self.tell(record);
+            self.lose(group, record, now);
+        }
+    }
+
+    /// Call this after another program has removed our nftables tables, and they were written again.
+    pub fn handle_repair(&mut self, may_have_broken: bool, now: BootNanos) {
+        for group in Vec::from_iter(self.served().map(|(group, _)| group)) {
+            let templates = Restore { stage: Stage::Templates, last: None, holds_at: now };
+            if !self.scope.is_ipvs() {
+                self.held.entry(group).and_modify(|held| _ = held.restore.get_or_insert(templates));
+            }
+            if may_have_broken {
+                let all = Vec::from_iter(self.store.after(group, None).map(|it| it.record));
+                all.iter().for_each(|record| self.tell(record));
+            }
+        }
+    }
+
+    /// Identifies the [hold](Self::hold) that is needed: how many groups admit no new clients yet, and
+    /// how many do.
+    #[must_use]
+    pub fn hold_size(&self, now: BootNanos) -> [usize; 2] {
+        let slow =
+            || self.served().filter_map(|(_, held)| held.restore.filter(|it| it.is_slow(now)));
+        [Stage::Urgent, Stage::Rest].map(|stage| slow().filter(|it| it.stage == stage).count())
+    }
+
+    /// The targets whose unknown packets must be dropped.
+    #[must_use]
+    pub fn hold(&self, now: BootNanos) -> Vec<Held> {
+        let mut all = Vec::new();
+        for (group, held) in self.served() {
+            let Some(Restore { stage, .. }) = held.restore.filter(|it| it.is_slow(now)) else {
+                continue;
+            };
+            let held = self.store.loads(group).map(|(target, _)| Held {
+                target,
+                admits_clients: stage == Stage::Rest || !self.may_be_disturbed(&target),
+            });
+            all.extend(held.filter(|_| matches!(stage, Stage::Urgent | Stage::Rest)));
+        }
+        all
+    }
+
+    fn may_be_disturbed(&self, target: &Target) -> bool {
+        let place = self.scope.place(&target.example());
+        target.kind == Kind::Udp
+            || target.source.is_some()
+            || place.is_some_and(|it| it.service.settings.persistence.is_some())
+    }
+
+    /// Whether each group that is being written has its part in the [hold](Self::hold).
+    #[must_use]
+    pub fn holds_all(&self, now: BootNanos) -> bool {
+        self.served().filter_map(|(_, held)| held.restore).all(|it| it.is_slow(now))
+    }
+}
