@@ -49,12 +49,14 @@ pub(crate) mod number {
 }
 
 /// `TCP_CONNTRACK_*`.
-const SYN_SENT: u8 = 1;
+pub(crate) const SYN_SENT: u8 = 1;
 const SYN_RECEIVED: u8 = 2;
 pub(crate) const ESTABLISHED: u8 = 3;
 const FIN_WAIT: u8 = 4;
 pub(crate) const CLOSE_WAIT: u8 = 5;
-const LAST_ACK: u8 = 6;
+pub(crate) const LAST_ACK: u8 = 6;
+pub(crate) const TIME_WAIT: u8 = 7;
+pub(crate) const CLOSE: u8 = 8;
 
 /// An entry of TCP, UDP or SCTP.
 #[derive(Clone, Copy, Debug)]
@@ -127,19 +129,17 @@ impl Entry {
 
 /// The protocol, the source and the destination.
 fn tuple(bytes: &[u8]) -> Option<(Protocol, [SocketAddr; 2])> {
-    let ports = attribute(bytes, number::PORTS)?;
-    let protocol = match i32::from(*attribute(ports, number::PROTOCOL)?.first()?) {
+    // The kernel sends the parts in this order.
+    let mut parts = attributes(attribute(bytes, number::PORTS)?).map(|(_, value)| value);
+    let protocol = match i32::from(*parts.next()?.first()?) {
         libc::IPPROTO_TCP => Protocol::Tcp,
         libc::IPPROTO_UDP => Protocol::Udp,
         libc::IPPROTO_SCTP => Protocol::Sctp,
         _ => return None,
     };
-    let addresses = addresses(bytes)?;
-    let end = |nth: usize| {
-        let port = attribute(ports, number::PORT_ENDS[nth])?.first_chunk()?;
-        Some(SocketAddr::new(addresses[nth], u16::from_be_bytes(*port)))
-    };
-    Some((protocol, [end(0)?, end(1)?]))
+    let [source, destination] = addresses(bytes)?;
+    let mut end = |ip| Some(SocketAddr::new(ip, u16::from_be_bytes(*parts.next()?.first_chunk()?)));
+    Some((protocol, [end(source)?, end(destination)?]))
 }
 
 fn addresses(tuple: &[u8]) -> Option<[IpAddr; 2]> {

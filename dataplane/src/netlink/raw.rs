@@ -4,7 +4,7 @@
 use std::io;
 
 use netlink_packet_core::{
-    Emitable, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, NetlinkBuffer, NetlinkHeader, NlasIterator,
+    Emitable, NLA_TYPE_MASK, NLM_F_REQUEST, NLMSG_DONE, NLMSG_ERROR, NetlinkBuffer, NetlinkHeader,
 };
 
 /// The length of `struct nfgenmsg`, which precedes the attributes.
@@ -59,7 +59,8 @@ pub(crate) fn nest(bytes: &mut Vec<u8>, kind: u16, fill: impl FnOnce(&mut Vec<u8
 
 fn append(bytes: &mut Vec<u8>, kind: u16, fill: impl FnOnce(&mut Vec<u8>)) {
     let start = bytes.len();
-    bytes.extend([0; 2].into_iter().chain(kind.to_ne_bytes()));
+    let [low, high] = kind.to_ne_bytes();
+    bytes.extend_from_slice(&[0, 0, low, high]);
     fill(bytes);
     let length = (bytes.len() - start) as u16;
     bytes[start..start + 2].copy_from_slice(&length.to_ne_bytes());
@@ -82,10 +83,13 @@ pub(crate) fn replies(mut datagram: &[u8]) -> impl Iterator<Item = Reply<'_>> {
     })
 }
 
-pub(crate) fn attributes(bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
-    NlasIterator::new(bytes).map_while(Result::ok).map(|found| {
-        let end = usize::from(found.length());
-        (found.kind(), &found.into_inner()[4..end])
+pub(crate) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
+    std::iter::from_fn(move || {
+        let [a, b, c, d, ..] = *bytes else { return None };
+        let length = usize::from(u16::from_ne_bytes([a, b]));
+        let value = bytes.get(4..length)?;
+        bytes = bytes.get(length.next_multiple_of(4)..).unwrap_or_default();
+        Some((u16::from_ne_bytes([c, d]) & NLA_TYPE_MASK, value))
     })
 }
 

@@ -59,7 +59,7 @@ struct Busy {
     methods: [[Method; 2]; 2],
     connections: usize,
     per_second: u64,
-    entries: u32,
+    entries: [u32; 2],
 }
 
 /// Prints the tables. Returns whether Leasehold has kept every connection that it promises to keep.
@@ -91,16 +91,26 @@ pub fn run(binary: &Path, options: &Options, print: impl Fn(&str)) -> Result<boo
             Part::Busy => {
                 print(BUSY_HEAD);
                 let (dataplane, methods) = ("nftables", [[SourceVip, Nat]; 2]);
-                let busy =
-                    Busy { dataplane, methods, connections: 10_000, per_second: 1000, entries: 0 };
+                let busy = Busy {
+                    dataplane,
+                    methods,
+                    connections: 10_000,
+                    per_second: 1000,
+                    entries: [0; 2],
+                };
                 measure_busy(binary, busy, &print)?
-                    & measure_busy(binary, Busy { entries: 200_000, ..busy }, &print)?
+                    & measure_busy(binary, Busy { entries: [60_000, 140_000], ..busy }, &print)?
             }
             Part::BusyIpvs => {
                 print(BUSY_HEAD);
                 let (dataplane, methods) = ("ipvs", [[SourceVip, Direct], [Direct, Tunnel]]);
-                let busy =
-                    Busy { dataplane, methods, connections: 40, per_second: 5, entries: 20_000 };
+                let busy = Busy {
+                    dataplane,
+                    methods,
+                    connections: 40,
+                    per_second: 5,
+                    entries: [10_000; 2],
+                };
                 measure_busy(binary, busy, &print)?
             }
         };
@@ -163,9 +173,13 @@ fn measure_busy(binary: &Path, busy: Busy, print: impl Fn(&str)) -> Result<bool>
     let mut site = start(binary, layout(busy.dataplane, busy.methods.as_flattened()))?;
     load::add_client_addresses(&site.cluster.client)?;
     site.settle()?;
-    WRITTEN.iter().try_for_each(|service| site.write_entries(*service, busy.entries / 2))?;
+    WRITTEN
+        .iter()
+        .zip(busy.entries)
+        .try_for_each(|(nth, count)| site.write_entries(*nth, count))?;
+    let entries: u32 = busy.entries.iter().sum();
     let count = |site: &Site| WRITTEN.iter().map(|it| site.count_entries(*it)).sum::<Result<u32>>();
-    if count(&site)? != busy.entries {
+    if count(&site)? != entries {
         return Err(LabError::Argument("the holder's kernel lacks written entries".to_owned()));
     }
     let mut good = true;
@@ -188,13 +202,13 @@ fn measure_busy(binary: &Path, busy: Busy, print: impl Fn(&str)) -> Result<bool>
         let stall_ns = all.iter().map(|fates| fates.stall_ns).max().unwrap_or(0);
         let (kept, requests) = (count(&site)?, tally.total());
         let peaks = (0..2).filter_map(|nth| peak_mib(site.cluster.daemon(nth).ok()?.pid()).ok());
-        good &= lived == busy.connections && kept == busy.entries;
+        good &= lived == busy.connections && kept == entries;
         let [stall, outage, pause] =
             [stall_ns, failover.outage_ns, tally.pause_ns].map(|it| it / 1_000_000);
         print(&format!(
             "| {} | {} | {kept} | {lived} of {} | {stall} | {outage} | {pause} | {} of {} | {:.0} |",
             event.name(),
-            busy.entries,
+            entries,
             busy.connections,
             requests.failed,
             requests.requests,

@@ -6,13 +6,12 @@ use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
 use leasehold_dataplane_core::connection::{Record, Scope, Source, State};
-use netlink_packet_core::NetlinkBuffer;
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use nix::sys::socket::{setsockopt, sockopt};
-use socket2::{Domain, Type};
+use socket2::{Domain, SockRef, Type};
 
-use super::ipvs;
+use super::{event_filter, ipvs};
 use crate::balancer::sync_daemons::{GROUP, MASTER_PORT};
 use crate::connections::conntrack::{Entry, number};
 use crate::netlink::raw::{self, Reply};
@@ -43,18 +42,23 @@ pub struct Events {
 
 impl Events {
     /// Opens the sockets that `scope` needs, and closes the others. Conntrack makes no events for an
-    /// entry that began while nobody listened.
+    /// entry that began while nobody listened. Those that the netlink port `own` causes are left out.
     ///
     /// # Errors
     /// If a socket can't be opened.
-    pub fn listen(&mut self, scope: &Scope, master: Option<SocketAddr>) -> io::Result<()> {
+    pub fn listen(
+        &mut self,
+        scope: &Scope,
+        master: Option<SocketAddr>,
+        own: impl FnOnce() -> io::Result<u32>,
+    ) -> io::Result<()> {
         self.sync.take_if(|(_, known)| Some(*known) != master);
         if let Some(master) = master.filter(|_| self.sync.is_none()) {
             self.sync = Some((hear(master)?, master));
         }
         self.conntrack.take_if(|_| !scope.uses_conntrack());
         if scope.uses_conntrack() && self.conntrack.is_none() {
-            self.conntrack = Some(subscribe()?);
+            self.conntrack = Some(subscribe(own()?)?);
         }
         Ok(())
     }
@@ -71,19 +75,18 @@ impl Events {
         }
     }
 
-    /// Passes on the waiting events, except those that the netlink port `own` has caused. Returns
-    /// whether that was all.
-    pub fn read(&mut self, own: Option<u32>, mut each: impl FnMut(Event)) -> bool {
-        self.read_conntrack(own, &mut each) & self.read_sync(&mut each)
+    /// Passes on the waiting events. Returns whether that was all.
+    pub fn read(&mut self, mut each: impl FnMut(Event)) -> bool {
+        self.read_conntrack(&mut each) & self.read_sync(&mut each)
     }
 
-    fn read_conntrack(&mut self, own: Option<u32>, each: &mut impl FnMut(Event)) -> bool {
+    fn read_conntrack(&mut self, each: &mut impl FnMut(Event)) -> bool {
         let Some(socket) = &self.conntrack else { return true };
         self.datagram.reserve(raw::DATAGRAM_MAX);
         for _ in 0..READ_MAX {
             self.datagram.clear();
             match socket.recv(&mut self.datagram, 0) {
-                Ok(_) => conntrack_event(&self.datagram, own).into_iter().for_each(&mut *each),
+                Ok(_) => conntrack_event(&self.datagram).into_iter().for_each(&mut *each),
                 Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => each(Event::Overflow),
                 Err(_) => return true,
             }
@@ -129,8 +132,7 @@ impl Events {
     }
 }
 
-fn conntrack_event(datagram: &[u8], own: Option<u32>) -> Option<Event> {
-    NetlinkBuffer::new_checked(datagram).ok().filter(|it| Some(it.port_number()) != own)?;
+fn conntrack_event(datagram: &[u8]) -> Option<Event> {
     let Reply::Object { kind, attributes } = raw::replies(datagram).next()? else { return None };
     let mut record = Entry::parse(attributes)?.record()?;
     if libc::c_int::from(kind) == number::DELETE && record.state != State::Closed {
@@ -139,10 +141,11 @@ fn conntrack_event(datagram: &[u8], own: Option<u32>) -> Option<Event> {
     Some(Event::Changed(record, Source::Conntrack))
 }
 
-fn subscribe() -> io::Result<Socket> {
+fn subscribe(own: u32) -> io::Result<Socket> {
     let mut socket = Socket::new(NETLINK_NETFILTER)?;
     socket.set_non_blocking(true)?;
     enlarge(&socket)?;
+    SockRef::from(&socket).attach_filter(&event_filter::program(own))?;
     socket.bind_auto()?;
     for group in [
         libc::NFNLGRP_CONNTRACK_NEW,

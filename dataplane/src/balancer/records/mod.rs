@@ -5,6 +5,7 @@ mod events;
 mod writer;
 
 mod conntrack;
+mod event_filter;
 mod ipvs;
 mod persistence;
 

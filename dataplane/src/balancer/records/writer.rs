@@ -78,9 +78,11 @@ impl Writer {
     }
 
     /// The netlink port that conntrack's events name if this writer has caused them.
-    #[must_use]
-    pub fn port(&self) -> Option<u32> {
-        self.conntrack.as_ref().map(|entries| entries.port)
+    ///
+    /// # Errors
+    /// If the socket can't be opened.
+    pub fn port(&mut self) -> io::Result<u32> {
+        opened(&mut self.conntrack, Entries::open).map(|entries| entries.port)
     }
 }
 

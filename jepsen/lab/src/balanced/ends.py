@@ -140,7 +140,8 @@ class Client:
             return "wrong"
         if what == ANSWER:
             made_ns, self.asked, self.asked_ns = self.asked_ns, None, 0
-        if made_ns in Client.timed:
+        # A lost datagram is not repeated before its flow's next turn.
+        if made_ns in Client.timed and self.kind != UDP:
             Client.stall_ns = max(Client.stall_ns, now_ns() - made_ns)
         if what == REPLY:
             self.ask(PROBE)

@@ -120,7 +120,7 @@ pub struct Fates {
     pub errors_ns: Vec<u64>,
     /// When the oldest connection was opened that has not lived.
     pub oldest_lost_ns: Option<u64>,
-    /// The longest that an answer, or a piece of a download, has taken.
+    /// The longest that an answer, or a piece of a download, has taken by TCP.
     pub stall_ns: u64,
 }
 

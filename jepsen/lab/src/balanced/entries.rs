@@ -6,17 +6,18 @@ use super::{Method, Site};
 use crate::load::flood::{ACK, SYN, forger};
 use crate::{LabError, Result};
 
-/// Unused addresses of the clients' network, for 400,000 entries.
+/// Unused addresses of the clients' network, for 240,000 entries.
 const NETWORK: &str = "192.168.1.120/29";
-const PORTS: u32 = 50_000;
+/// They end below the ports of the holder's own connections.
+const PORTS: u32 = 30_000;
 
 fn client(nth: u32) -> SocketAddr {
-    (Ipv4Addr::new(192, 168, 1, 120 + (nth / PORTS) as u8), (10_000 + nth % PORTS) as u16).into()
+    (Ipv4Addr::new(192, 168, 1, 120 + (nth / PORTS) as u8), (2000 + nth % PORTS) as u16).into()
 }
 
 impl Site {
     /// Gives a service `count` established entries, by IPv4. That is a service with DR or TUN for IPVS.
-    /// With source NAT, each real server has ports for 50,000.
+    /// With source NAT, each real server has ports for 30,000.
     pub fn write_entries(&self, service: usize, count: u32) -> Result<()> {
         let (method, vip) = (self.layout.services[service].0, self.layout.address(service));
         if matches!(method, Method::Direct | Method::Tunnel) {

@@ -29,11 +29,11 @@ fn copies(site: &Site) -> Value {
     site.cluster.status(site.holder).unwrap_or_default()["instances"][0]["copies"].take()
 }
 
-/// Before a fault, sleeps until the newest connection is copied. IPVS holds it back for up to 3 s.
 fn wait_until_copied(site: &Site, event: Event) -> Result<()> {
     if event.is_planned() {
         return Ok(());
     }
+    // Sleeps until the newest connection is copied. IPVS holds it back for up to 3 s.
     std::thread::sleep(Duration::from_millis(if inside() { 4000 } else { 300 }));
     let standby = &site.cluster.nodes()[1 - site.holder].name;
     site.cluster.eventually("the copy", || copies(site), |it| it[standby] == "current").map(drop)
@@ -105,7 +105,7 @@ fn keeps_written_entries(layout: Layout, entries: u32) -> Result<()> {
 
 #[test]
 fn a_busy_site_keeps_its_connections() -> Result<()> {
-    keeps_written_entries(Layout::new("nftables", &[SourceVip, Nat, SourceVip]), 100_000)
+    keeps_written_entries(Layout::new("nftables", &[SourceVip, Nat, SourceVip]), 60_000)
 }
 
 /// The name of the server that each of these client addresses gets.

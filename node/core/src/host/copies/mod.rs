@@ -198,13 +198,7 @@ impl Copies {
         let since = self.store.mark(now);
         self.held.insert(
             group,
-            Holding {
-                epoch,
-                since,
-                had_copy,
-                restore: Some(Restore::all(self.store.others(), now)),
-                late: Vec::new(),
-            },
+            Holding { epoch, since, had_copy, restore: Some(Restore::all(now)), late: Vec::new() },
         );
     }
 

@@ -14,7 +14,8 @@ use super::Copies;
 const SLICE: usize = 256;
 const LOOKED_AT: usize = 4096;
 
-/// A small table is usually written before the hold could be loaded.
+/// A small table is usually written before the hold could be loaded, and so are the urgent records of a
+/// large one.
 const SMALL: usize = 1000;
 const HOLD_AFTER: Duration = Duration::from_millis(10);
 
@@ -38,9 +39,8 @@ enum Stage {
 }
 
 impl Restore {
-    pub(super) fn all(records: usize, now: BootNanos) -> Self {
-        let holds_at = if records < SMALL { now.after(HOLD_AFTER) } else { now };
-        Self { stage: Stage::Urgent, last: None, holds_at }
+    pub(super) fn all(now: BootNanos) -> Self {
+        Self { stage: Stage::Urgent, last: None, holds_at: now.after(HOLD_AFTER) }
     }
 
     fn is_slow(&self, now: BootNanos) -> bool {
@@ -95,7 +95,9 @@ impl Copies {
             (Stage::Rest | Stage::Templates, None) => Some(Stage::Done),
             (Stage::Done, None) => None,
         };
-        held.restore = stage.map(|stage| Restore { stage, last, ..restore });
+        let is_long = stage == Some(Stage::Rest) && self.store.others() >= SMALL;
+        let holds_at = if is_long { restore.holds_at.min(now) } else { restore.holds_at };
+        held.restore = stage.map(|stage| Restore { stage, last, holds_at });
         due.retain(|record| {
             let fate = self.scope.fate(record);
             match fate {

@@ -125,7 +125,8 @@ impl Copies {
         self.upkeep.swept.retain(|group, _| self.held.contains_key(group));
         let written = self.served().filter(|(_, held)| held.restore.is_none());
         let groups = Vec::from_iter(written.map(|(group, held)| (group, held.since)));
-        let count = (self.store.others() / SWEEP_PARTS).clamp(SWEPT.0, SWEPT.1);
+        let records = self.store.others() + self.store.handshakes();
+        let count = (records / SWEEP_PARTS).clamp(SWEPT.0, SWEPT.1);
         for (group, since) in groups {
             self.sweep(group, since, count, now);
         }

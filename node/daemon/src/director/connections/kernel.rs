@@ -61,7 +61,7 @@ impl Kernel {
 
     /// Begins to listen, before any entry is written and any VIP is bound.
     pub(super) fn listen(&mut self, scope: &Scope, master: Option<SocketAddr>) -> Option<Problem> {
-        let error = self.events.listen(scope, master).err()?;
+        let error = self.events.listen(scope, master, || self.writer.port()).err()?;
         Some(Problem::new(
             format!("the kernel does not tell of connections: {error}"),
             "load the kernel module nf_conntrack_netlink",
@@ -115,7 +115,7 @@ impl Kernel {
     pub(super) fn read(&mut self, copies: &mut Copies) -> bool {
         let now = boot_now();
         let mut count = 0;
-        let is_all = self.events.read(self.writer.port(), |event| {
+        let is_all = self.events.read(|event| {
             count += 1;
             handle(event, copies, now);
         });

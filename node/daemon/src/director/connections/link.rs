@@ -19,8 +19,8 @@ const QUEUED: usize = 16;
 /// What the services thread has put into the kernel.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Programmed {
-    /// That of the desired state.
-    pub(crate) serial: u64,
+    /// That of the desired state. `None` while its services are still being programmed.
+    pub(crate) serial: Option<u64>,
     pub(crate) scope: Scope,
     pub(crate) open: BTreeMap<GroupId, Epoch>,
     /// Where IPVS's master daemon sends from.

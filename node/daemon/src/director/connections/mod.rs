@@ -54,7 +54,7 @@ pub(crate) async fn run(inputs: Inputs) {
         sender: CopySender::new(inputs.raft.clone(), inputs.dialer.clone()),
         kernel: Kernel::new(),
         tickles: Rounds::new(RECORDS_MAX),
-        serial: 0,
+        serial: None,
         obstacle: None,
         handover: None,
         next_tick: None,
@@ -74,7 +74,7 @@ struct Connections {
     sender: CopySender,
     tickles: Rounds,
     /// That of the last [`Programmed`].
-    serial: u64,
+    serial: Option<u64>,
     obstacle: Option<Problem>,
     /// The request whose release still waits.
     handover: Option<Handover>,
@@ -171,8 +171,8 @@ impl Connections {
     /// Does what is due after an event.
     fn advance(&mut self, mut may_change_report: bool) {
         self.kernel.work(&mut self.copies);
-        if self.kernel.is_ready(&self.copies) {
-            wake::if_changed(&self.inputs.services.restored, self.serial);
+        if let Some(serial) = self.serial.filter(|_| self.kernel.is_ready(&self.copies)) {
+            wake::if_changed(&self.inputs.services.restored, serial);
             // The VIPs are bound next, before the first tickle is due.
             self.tickles.add(self.copies.take_told(), boot_now());
         }

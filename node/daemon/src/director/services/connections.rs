@@ -96,10 +96,11 @@ impl Connections {
         self.link.current.borrow().contains(&group)
     }
 
-    /// Call this before the VIPs of `desired` are bound.
+    /// Call this before the VIPs of `desired` are bound, with `is_programmed`.
     pub(super) fn publish(
         &mut self,
         desired: &Desired,
+        is_programmed: bool,
         table: &Arc<Table>,
         balancer: Option<&Balancer>,
     ) {
@@ -125,7 +126,7 @@ impl Connections {
         let scope =
             Scope { table: table.clone(), vips: self.vips(state), backend, ..Scope::default() };
         self.link.programmed.send_replace(Programmed {
-            serial: desired.serial,
+            serial: is_programmed.then_some(desired.serial),
             scope,
             open: desired.open.iter().map(|(group, plan)| (*group, plan.epoch)).collect(),
             master: self.master,
@@ -154,7 +155,7 @@ impl Connections {
         if kept.is_disjoint(opened) {
             return;
         }
-        let restored = self.link.restored.wait_for(|restored| *restored >= serial);
+        let restored = self.link.restored.wait_for(|restored| Some(*restored) >= serial);
         if tokio::time::timeout(RESTORED_WITHIN, restored).await.is_err() {
             tracing::warn!(
                 "the copied connections are not all in the kernel yet, so some may be reset"

@@ -137,6 +137,7 @@ impl Services {
         let (desired, health) = &self.applied;
         let servers = &mut self.inputs.servers;
         servers.handle_leases(desired, &before.0);
+        servers.begin_restoring(desired, &before.0);
         let is_periodic = begun >= self.periodic.due;
         let is_full = servers.put_rules(desired, false)
             || !servers.amend(&self.applied, &before)

@@ -315,9 +315,30 @@ impl VirtualServers {
         }
     }
 
+    /// With nftables, a standby has its services already. So their connections are written while `nft`
+    /// leads packets to them.
+    pub(crate) fn begin_restoring(&mut self, desired: &Desired, before: &Desired) {
+        let opened = desired.open.since(&before.open).filter(|(.., plan)| plan.is_some());
+        let mut opened = BTreeSet::from_iter(opened.map(|(group, ..)| *group));
+        opened.retain(|group| self.balanced_groups.contains(&desired.state, *group));
+        if !opened.is_empty()
+            && self.is_nftables()
+            && Arc::ptr_eq(&desired.state.config, &before.state.config)
+            && opened.is_subset(&self.table.values().map(|service| service.group).collect())
+        {
+            let balancer = self.balancer.as_ref().map(|(_, it)| it);
+            self.connections.publish(desired, false, &self.table, balancer);
+        }
+    }
+
     /// Call this once the services of `desired` are programmed. Returns when its new VIPs may be bound.
     pub(crate) async fn restore_connections(&mut self, desired: &Desired, before: &Desired) {
-        self.connections.publish(desired, &self.table, self.balancer.as_ref().map(|(_, it)| it));
+        self.connections.publish(
+            desired,
+            true,
+            &self.table,
+            self.balancer.as_ref().map(|(_, it)| it),
+        );
         let opened = desired.open.since(&before.open).filter(|(.., plan)| plan.is_some());
         self.connections.wait_until_restored(&opened.map(|(group, ..)| *group).collect()).await;
     }

@@ -49,7 +49,8 @@ fn the_next_holder_writes_what_it_can_keep_and_tells_the_other_clients() {
 fn new_clients_are_admitted_only_once_the_spare_ports_are_written() {
     let mut site = with_connections(3000);
     site.grant(1);
-    let (later, next) = (site.now, &mut site.directors[1]);
+    let (later, next) = (site.now.after(Duration::from_secs(1)), &mut site.directors[1]);
+    assert_eq!(next.copies.hold(site.now), [], "the urgent records may be quick");
     let spare = next.records().iter().filter(|it| SPARE_PORTS.contains(&it.source.port())).count();
     while !next.copies.hold(later)[0].admits_clients {
         next.work(later);
@@ -109,7 +110,7 @@ fn a_flood_of_handshakes_displaces_no_connection_and_ends_by_itself() {
     let store = &site.directors[0].copies.store;
     assert_eq!((store.others(), store.handshakes()), (2, HANDSHAKES_MAX));
     assert_eq!(site.directors[0].copies.problems(|_| false, site.now), []);
-    site.run(40_000);
+    site.run(50_000);
     assert!(site.directors.iter().all(|it| it.records() == [connection(0), connection(1)]));
 }
 
