@@ -48,6 +48,7 @@ pub struct SyncSender {
     id: u8,
     entries: Vec<u8>,
     count: u8,
+    sent: usize,
 }
 
 impl SyncSender {
@@ -70,7 +71,7 @@ impl SyncSender {
             socket.set_multicast_loop_v6(false)?;
         }
         let id = daemon.sync_id.to_le_bytes()[0];
-        Ok(Self { socket, to, id, entries: Vec::new(), count: 0 })
+        Ok(Self { socket, to, id, entries: Vec::new(), count: 0, sent: 0 })
     }
 
     /// # Errors
@@ -98,8 +99,14 @@ impl SyncSender {
             let header = [0, self.id, high, low, std::mem::take(&mut self.count), 1, 0, 0];
             let message = [&header[..], &std::mem::take(&mut self.entries)].concat();
             self.socket.send_to(&message, &self.to.into())?;
+            self.sent += 1;
         }
         Ok(())
+    }
+
+    /// The number of messages that were sent since the last call.
+    pub fn take_sent(&mut self) -> usize {
+        std::mem::take(&mut self.sent)
     }
 
     fn append(&mut self, entry: &[u8]) -> io::Result<()> {

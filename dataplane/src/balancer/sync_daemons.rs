@@ -10,10 +10,11 @@ use std::{fs, io};
 use leasehold_dataplane_core::service::SyncPace;
 use leasehold_ipvs::{Client, Request, SyncDaemon, SyncState};
 use leasehold_model::Problem;
+use socket2::{Domain, Socket, Type};
 
 use crate::balancer::service_record::{Owned, ServiceRecord};
 
-pub(super) const GROUP: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 81);
+const GROUP: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 81);
 /// Only a privileged program can take these ports.
 pub(super) const MASTER_PORT: u16 = 856;
 pub(super) const BACKUP: SocketAddrV4 = SocketAddrV4::new(GROUP, 857);
@@ -168,6 +169,16 @@ fn master_source() -> io::Result<SocketAddr> {
     let to = SocketAddrV4::new(GROUP, MASTER_PORT);
     let found = udp_sockets()?.into_iter().find(|it| it.remote == to && it.user == 0);
     found.map(|it| it.local.into()).ok_or_else(|| io::Error::other("its socket is not listed"))
+}
+
+/// A socket that gets what is sent to the daemons' group on this `port`.
+pub(super) fn listen(port: u16) -> io::Result<UdpSocket> {
+    let socket = Socket::new(Domain::IPV4, Type::DGRAM, None)?;
+    socket.set_reuse_address(true)?;
+    socket.bind_device(Some(b"lo"))?;
+    socket.bind(&SocketAddr::from((GROUP, port)).into())?;
+    socket.join_multicast_v4(&GROUP, &Ipv4Addr::LOCALHOST)?;
+    Ok(socket.into())
 }
 
 /// Whether our backup daemon has messages to read. It drops those that find no room.

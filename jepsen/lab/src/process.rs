@@ -207,7 +207,8 @@ impl Process {
         // The process cannot be reaped while the status is locked, so its pid cannot be reused.
         let status = self.exit.status();
         if status.is_some() {
-            return Err(LabError::Argument(format!("{} has already exited", self.label)));
+            let last = self.output().pop().unwrap_or_default();
+            return Err(LabError::Argument(format!("{} has already exited: {last}", self.label)));
         }
         kill(Pid::from_raw(self.pid), signal)
             .map_err(LabError::errno(format!("sending {signal} to {}", self.label)))

@@ -64,6 +64,10 @@ pub(super) fn kill(part: Part, random: &mut Random, site: &ClusterShape) -> Box<
     Box::new(Kill { part, targets, down: Vec::new() })
 }
 
+pub(super) fn kill_daemon(target: Target) -> Box<dyn Injector> {
+    Box::new(Kill { part: Part::Daemon, targets: Targets::One(target), down: Vec::new() })
+}
+
 pub(super) fn kill_both(target: Target) -> Box<dyn Injector> {
     Box::new(Kill { part: Part::Both, targets: Targets::One(target), down: Vec::new() })
 }

@@ -170,7 +170,7 @@ impl Stage {
             StreamCase::TwoFailovers => {
                 let next = (holder(world)? + 1) % world.site.directors;
                 let first_ns = move_to(next, world)?;
-                let mut fault = process::kill_both(Target::Member(next));
+                let mut fault = process::kill_daemon(Target::Member(next));
                 let second_ns = inject(&mut *fault, next, world)?;
                 trial.between_ns = Some(second_ns.saturating_sub(first_ns));
                 recover(&mut *fault, world)?;
@@ -216,7 +216,7 @@ impl Stage {
 }
 
 fn holder(world: &World) -> Result<usize> {
-    world.cluster.settled(&world.subjects[0].name)
+    world.cluster.wait_for_holder(&world.subjects[0].name)
 }
 
 fn fail_over(step: Step, world: &mut World) -> Result<()> {
@@ -251,8 +251,7 @@ fn inject(fault: &mut dyn Injector, holder: usize, world: &mut World) -> Result<
 /// The next fault comes only when the returned member has a copy, and a failback is over.
 fn recover(fault: &mut dyn Injector, world: &mut World) -> Result<()> {
     fault.heal(world)?;
-    world.settle(SETTLES_WITHIN)?;
-    holder(world).map(|_| std::thread::sleep(COPIED_WITHIN))
+    world.settle(SETTLES_WITHIN).map(|()| std::thread::sleep(2 * COPIED_WITHIN))
 }
 
 /// Returns when `director` first answered. The next `settle` unpins the VIP.

@@ -1,7 +1,7 @@
 //! Listens to what conntrack and IPVS tell of their connections.
 
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::AsFd;
 use std::time::{Duration, Instant};
 
@@ -9,10 +9,10 @@ use leasehold_dataplane_core::connection::{Record, Scope, Source, State};
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 use nix::sys::socket::{setsockopt, sockopt};
-use socket2::{Domain, SockRef, Type};
+use socket2::SockRef;
 
 use super::{event_filter, ipvs};
-use crate::balancer::sync_daemons::{GROUP, MASTER_PORT};
+use crate::balancer::sync_daemons::{self, MASTER_PORT};
 use crate::connections::conntrack::{Entry, number};
 use crate::netlink::raw::{self, Reply};
 use crate::sockets::readable;
@@ -158,15 +158,12 @@ fn subscribe(own: u32) -> io::Result<Socket> {
 }
 
 fn hear(master: SocketAddr) -> io::Result<UdpSocket> {
-    let socket = socket2::Socket::new(Domain::IPV4, Type::DGRAM.nonblocking(), None)?;
-    socket.set_reuse_address(true)?;
-    socket.bind_device(Some(b"lo"))?;
+    let socket = sync_daemons::listen(MASTER_PORT)?;
+    socket.set_nonblocking(true)?;
     enlarge(&socket)?;
-    socket.bind(&SocketAddr::from((GROUP, MASTER_PORT)).into())?;
-    socket.join_multicast_v4(&GROUP, &Ipv4Addr::LOCALHOST)?;
     // From now on the kernel drops what others send.
-    socket.connect(&master.into())?;
-    Ok(socket.into())
+    socket.connect(master)?;
+    Ok(socket)
 }
 
 /// In a container, the host's limit applies.

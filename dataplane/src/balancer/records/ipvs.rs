@@ -16,7 +16,7 @@ use crate::balancer::{expiry, sync_daemons};
 
 /// The daemon has an ordinary priority, so it may be slow on a busy machine.
 const READ_WITHIN: Duration = Duration::from_secs(1);
-const POLL_INTERVAL: Duration = Duration::from_micros(200);
+const POLL_INTERVAL: Duration = Duration::from_micros(500);
 
 /// The master daemon wakes at once when this many messages wait, and otherwise after 20 ms.
 const FILLER_FLOWS: usize = 9;
@@ -27,15 +27,19 @@ const FILLER_FLOWS: usize = 9;
 pub(super) struct Backup {
     client: Client,
     sender: SyncSender,
+    /// Gets each message when the daemon does. On a busy host, that is long after it was sent.
+    witness: UdpSocket,
 }
 
 impl Backup {
     pub(super) fn start() -> io::Result<Self> {
         let mut client = Client::open().map_err(io::Error::other)?;
         let sender = SyncSender::open(&sync_daemons::ours(SyncState::Backup))?;
+        let witness = sync_daemons::listen(sync_daemons::BACKUP.port())?;
+        witness.set_read_timeout(Some(READ_WITHIN))?;
         sync_daemons::stop(&mut client, SyncState::Backup)?;
         sync_daemons::start(&mut client, SyncState::Backup)?;
-        Ok(Self { client, sender })
+        Ok(Self { client, sender, witness })
     }
 
     /// Returns once the kernel has read the `entries`, which must fit its socket.
@@ -43,6 +47,7 @@ impl Backup {
         entries.try_for_each(|entry| self.sender.push(&entry))?;
         self.sender.flush()?;
         let until = Instant::now() + READ_WITHIN;
+        (0..self.sender.take_sent()).try_for_each(|_| self.witness.recv(&mut [0]).map(drop))?;
         while sync_daemons::has_unread()? {
             if Instant::now() >= until {
                 return Err(io::Error::new(io::ErrorKind::TimedOut, "IPVS reads no entries"));

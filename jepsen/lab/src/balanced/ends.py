@@ -9,7 +9,7 @@ WAITS, DOWNLOADS, IDLE, TALKS, UDP, PROBE = b"w", b"d", b"i", b"t", b"u", b"?"
 ANSWER, REPLY, PIECE = b"a", b"r", b"."
 # What it is, the server's name, the byte that it answers, its number, and when it was made.
 FRAME = struct.Struct("!cccxIQ")
-TICK, SENT_PER_TICK, FRAMES_PER_PIECE, EXTRA_MAX, BATCH = 0.1, 100, 8, 2000, 200
+TICK, SENT_PER_TICK, FRAMES_PER_PIECE, EXTRA_MAX, BATCH = 0.1, 40, 2, 2000, 200
 RESET_ON_CLOSE = socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0)
 poll, ends, signals = select.epoll(), {}, set()
 

@@ -67,6 +67,7 @@ fn the_hosts_settings_are_restored_and_another_programs_daemon_stays() -> Result
 
         ipvsadm(&site, 0, "--start-daemon backup --mcast-interface eth1 --syncid 5");
         let before = ipvsadm(&site, 0, "-L --daemon");
+        site.cluster.run(0)?;
         site.settle()?;
         site.cluster.eventually_prints(
             1,

@@ -14,6 +14,8 @@ use super::Copies;
 const ERASED_AFTER: Duration = Duration::from_secs(2);
 /// The most entries that are erased at a time.
 const SLICE: usize = 256;
+/// Nobody waits for a former holder, so it leaves most of a core to others.
+const PAUSE: Duration = Duration::from_millis(10);
 
 /// A tick looks at this part of a group's records, within these bounds.
 const SWEEP_PARTS: usize = 16;
@@ -53,10 +55,13 @@ impl Copies {
     /// The next records whose entries must be deleted from the kernel.
     pub fn take_erasures(&mut self, now: BootNanos) -> Vec<Record> {
         let due = self.upkeep.erasures.iter_mut().find(|(_, erasure)| erasure.due <= now);
-        let Some((&group, Erasure { records, done, .. })) = due else { return Vec::new() };
+        let Some((&group, Erasure { records, done, due })) = due else { return Vec::new() };
         let mut rest = &records[*done..];
         let mut slice = Vec::from_iter(std::iter::from_fn(|| Record::take(&mut rest)).take(SLICE));
         *done = records.len() - rest.len();
+        if !self.held.contains_key(&group) {
+            *due = now.after(PAUSE);
+        }
         if rest.is_empty() {
             self.upkeep.erasures.remove(&group);
         }

@@ -18,6 +18,9 @@ use crate::support::wake;
 /// Events are read, and so sent, at most this often. That spares a busy holder most wake-ups and calls.
 const BATCH_INTERVAL: Duration = Duration::from_millis(10);
 
+/// The writer keeps what it has opened through a shorter pause.
+const RESTS_FOR: Duration = Duration::from_millis(100);
+
 /// The records that a scan passes on at a time.
 const SCANNED: usize = 1024;
 
@@ -178,7 +181,7 @@ impl Kernel {
             // No wait comes between two slices.
             self.read(copies);
         }
-        if copies.poll_timeout(boot_now()).is_none_or(|due| due > boot_now()) {
+        if copies.poll_timeout(boot_now()).is_none_or(|due| due > boot_now().after(RESTS_FOR)) {
             self.writer.rest();
         }
     }

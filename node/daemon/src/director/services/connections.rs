@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use leasehold_dataplane::connection::{Backend, IpvsTimeouts, Scope};
 use leasehold_dataplane::connections::tickle::ClientConnection;
@@ -155,12 +155,14 @@ impl Connections {
         if kept.is_disjoint(opened) {
             return;
         }
+        let begun = Instant::now();
         let restored = self.link.restored.wait_for(|restored| Some(*restored) >= serial);
         if tokio::time::timeout(RESTORED_WITHIN, restored).await.is_err() {
             tracing::warn!(
                 "the copied connections are not all in the kernel yet, so some may be reset"
             );
         }
+        tracing::debug!(waited = ?begun.elapsed(), "the VIPs have waited for their connections");
     }
 
     /// Adds the open connections, which nftables does not count.
