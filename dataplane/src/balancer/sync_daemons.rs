@@ -30,7 +30,8 @@ pub(super) fn ours(state: SyncState) -> SyncDaemon {
         SyncState::Master => (MASTER_PORT, Some(1)),
         SyncState::Backup => (BACKUP.port(), None),
     };
-    let (interface, group) = ("lo".to_owned(), Some(GROUP.into()));
+    let interface = "lo".to_owned();
+    let group = Some(GROUP.into());
     SyncDaemon { state, interface, sync_id: 0, max_length, group, port: Some(port), ttl: None }
 }
 
@@ -209,7 +210,8 @@ fn udp_sockets() -> io::Result<Vec<ListedSocket>> {
         else {
             return None;
         };
-        let (local, remote) = (end(local)?, end(remote)?);
+        let local = end(local)?;
+        let remote = end(remote)?;
         Some(ListedSocket { local, remote, unread: pair(queues)?.1, user: user.parse().ok()? })
     });
     Ok(sockets.collect())

@@ -90,7 +90,8 @@ pub fn run(binary: &Path, options: &Options, print: impl Fn(&str)) -> Result<boo
             }
             Part::Busy => {
                 print(BUSY_HEAD);
-                let (dataplane, methods) = ("nftables", [[SourceVip, Nat]; 2]);
+                let dataplane = "nftables";
+                let methods = [[SourceVip, Nat]; 2];
                 let busy = Busy {
                     dataplane,
                     methods,
@@ -103,7 +104,8 @@ pub fn run(binary: &Path, options: &Options, print: impl Fn(&str)) -> Result<boo
             }
             Part::BusyIpvs => {
                 print(BUSY_HEAD);
-                let (dataplane, methods) = ("ipvs", [[SourceVip, Direct], [Direct, Tunnel]]);
+                let dataplane = "ipvs";
+                let methods = [[SourceVip, Direct], [Direct, Tunnel]];
                 let busy = Busy {
                     dataplane,
                     methods,
@@ -140,7 +142,8 @@ fn measure(mut site: Site, system: &str, count: usize, print: impl Fn(&str)) -> 
         for (fates, (method, _)) in
             site.exchange(AFTER, &clients)?.iter().zip(&site.layout.services)
         {
-            let (total, oldest) = (fates.total(), failover.oldest_lost(fates));
+            let total = fates.total();
+            let oldest = failover.oldest_lost(fates);
             good &= total.wrong == 0 && is_as_promised(event, *method, fates, oldest);
             let cells = fates.by_kind.map(share).join(" | ");
             let oldest = oldest.map_or("-".to_owned(), |age| age.as_millis().to_string());
@@ -190,7 +193,8 @@ fn measure_busy(binary: &Path, busy: Busy, print: impl Fn(&str)) -> Result<bool>
         for node in site.cluster.nodes() {
             node.host.ip(&format!("route replace default via {client}"))?;
         }
-        let (to, pace) = (site.layout.address(0), Pace::Rate(busy.per_second));
+        let to = site.layout.address(0);
+        let pace = Pace::Rate(busy.per_second);
         let plan = load::Plan { to, work: Work::ClientCloses, pace, is_pinned: false };
         let requests = load::Clients::start(&site.cluster.client, plan)?;
         wait_out(BEFORE)?;
@@ -200,7 +204,8 @@ fn measure_busy(binary: &Path, busy: Busy, print: impl Fn(&str)) -> Result<bool>
         let all = site.exchange(Duration::ZERO, &clients)?;
         let lived: usize = all.iter().map(|fates| fates.total().lived).sum();
         let stall_ns = all.iter().map(|fates| fates.stall_ns).max().unwrap_or(0);
-        let (kept, requests) = (count(&site)?, tally.total());
+        let kept = count(&site)?;
+        let requests = tally.total();
         let peaks = (0..2).filter_map(|nth| peak_mib(site.cluster.daemon(nth).ok()?.pid()).ok());
         good &= lived == busy.connections && kept == entries;
         let [stall, outage, pause] =

@@ -90,7 +90,8 @@ impl Stage {
             host.ip(&format!("route add default via {GATEWAY}"))?;
             stream_hosts.push(host);
         }
-        let (vip, check) = (subjects[0].vip, Check::known_to(binary, &cluster.client)?);
+        let vip = subjects[0].vip;
+        let check = Check::known_to(binary, &cluster.client)?;
         let is_known = |settings: &&str| accepts(binary, &cluster.client, check, settings).is_ok();
         let settings = ["", "source_nat = \"vip\""].into_iter().filter(is_known);
         let services = Vec::from_iter((FIRST_PORT..).map(|port| (vip, port).into()).zip(settings));
@@ -240,7 +241,8 @@ fn strike(step: Step, world: &mut World) -> Result<(usize, Box<dyn Injector>)> {
 /// Returns when another director than `holder` first answered.
 fn inject(fault: &mut dyn Injector, holder: usize, world: &mut World) -> Result<u64> {
     let outcome = fault.inject(world).unwrap_or_else(Into::into).outcome;
-    let (vip, mac) = (world.subjects[0].vip, world.cluster.nodes()[holder].port.mac);
+    let vip = world.subjects[0].vip;
+    let mac = world.cluster.nodes()[holder].port.mac;
     let moved = match (&outcome, &world.observer) {
         (Outcome::Installed, Some(observer)) => observer.wait_for_other(vip, mac, SOON),
         _ => Err(LabError::Argument(format!("{fault:?} was not injected: {outcome:?}"))),
@@ -256,7 +258,8 @@ fn recover(fault: &mut dyn Injector, world: &mut World) -> Result<()> {
 
 /// Returns when `director` first answered. The next `settle` unpins the VIP.
 fn move_to(director: usize, world: &mut World) -> Result<u64> {
-    let (subject, name) = (world.subjects[0].clone(), world.name(director));
+    let subject = world.subjects[0].clone();
+    let name = world.name(director);
     world.pending_commands.push(vec!["unpin".to_owned(), subject.name.clone()]);
     let moving = world.cluster.member_cli(director);
     let _errand = moving.run_in_background(&["move", &subject.name, "--to", &name]);

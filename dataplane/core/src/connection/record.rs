@@ -186,7 +186,8 @@ impl Id {
 
     #[must_use]
     pub fn new(kind: Kind, client: SocketAddr, vip: SocketAddr) -> Self {
-        let (client_port, vip_port) = (client.port(), vip.port());
+        let client_port = client.port();
+        let vip_port = vip.port();
         Self { client_port, client: client.ip(), vip_port, vip: vip.ip(), kind }
     }
 }

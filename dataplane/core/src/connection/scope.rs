@@ -97,7 +97,8 @@ impl Scope {
 
     #[must_use]
     pub fn place(&self, record: &Record) -> Option<Place<'_>> {
-        let (address, port) = (record.vip.ip(), record.vip.port());
+        let address = record.vip.ip();
+        let port = record.vip.port();
         let key = match record.kind {
             Kind::Tcp | Kind::Udp => {
                 record.flow(Duration::ZERO).service(&self.table).or_else(|| self.marked(record))?
@@ -154,8 +155,10 @@ impl Scope {
     /// The template that nftables has made for this new connection. IPVS tells of its own.
     #[must_use]
     pub fn template(&self, record: &Record, place: Place<'_>) -> Option<Record> {
-        let persistence = place.service.settings.persistence.as_ref();
-        let persistence = persistence.filter(|_| !self.is_ipvs())?;
+        if self.is_ipvs() {
+            return None;
+        }
+        let persistence = place.service.settings.persistence.as_ref()?;
         let (kind, vip) = match place.key {
             Key::Address { protocol: Protocol::Udp, address, port } => {
                 (Kind::UdpTemplate, (address, port))

@@ -181,8 +181,10 @@ impl Target {
 impl Entry {
     fn of(record: &Record, origin: Origin, seen: BootNanos) -> Self {
         let Record { real, source, state, is_portable, .. } = *record;
-        let (real_port, source_port) = (real.port(), source.port());
-        let (real, source) = (real.ip(), source.ip());
+        let real_port = real.port();
+        let source_port = source.port();
+        let real = real.ip();
+        let source = source.ip();
         Self { real, real_port, source, source_port, state, is_portable, origin, seen }
     }
 

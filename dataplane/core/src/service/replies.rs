@@ -206,7 +206,8 @@ mod tests {
                 let traffic = Traffic { connections: 2 * time, out_packets, ..Traffic::default() };
                 ((*key, at("10.0.1.1:80")), Load { traffic, ..Load::default() })
             });
-            let (by_server, read_at) = (by_server.collect(), seconds(time));
+            let by_server = by_server.collect();
+            let read_at = seconds(time);
             let loads = Loads { by_server, has_traffic: true, read_at, ..Loads::default() };
             monitor.handle_loads(&table, &loads, read_at);
             [0, 9].map(|changed| monitor.is_all_silent(seconds(changed), read_at))

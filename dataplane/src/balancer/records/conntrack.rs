@@ -57,7 +57,8 @@ impl Entries {
     ) -> io::Result<Vec<(Record, io::Error)>> {
         let timeouts = Timeouts::read()?;
         let create = |record: &Record, bytes: &mut Vec<u8>| {
-            let (entry, flags) = (entry(record, &timeouts, is_ipvs), NLM_F_CREATE | NLM_F_EXCL);
+            let entry = entry(record, &timeouts, is_ipvs);
+            let flags = NLM_F_CREATE | NLM_F_EXCL;
             raw::emit(number::NEW, flags, header(record.vip.ip()), &entry, bytes);
         };
         let mut refused = self.request_each(records, |_, _| (), create)?;

@@ -53,7 +53,7 @@ impl Events {
         own: impl FnOnce() -> io::Result<u32>,
     ) -> io::Result<()> {
         self.sync.take_if(|(_, known)| Some(*known) != master);
-        if let Some(master) = master.filter(|_| self.sync.is_none()) {
+        if let (Some(master), None) = (master, &self.sync) {
             self.sync = Some((hear(master)?, master));
         }
         self.conntrack.take_if(|_| !scope.uses_conntrack());

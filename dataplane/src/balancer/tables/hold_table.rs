@@ -67,7 +67,8 @@ impl HoldTable {
 
     fn spawn(&self) -> io::Result<(mpsc::SyncSender<()>, JoinHandle<()>)> {
         let (sender, requests) = mpsc::sync_channel(1);
-        let (wanted, loaded) = (self.wanted.subscribe(), self.loaded.clone());
+        let wanted = self.wanted.subscribe();
+        let loaded = self.loaded.clone();
         let run = move || {
             let mut table = WholeTable::new(NAME);
             let mut has_warned = false;

@@ -19,7 +19,8 @@ impl Site {
     /// Gives a service `count` established entries, by IPv4. That is a service with DR or TUN for IPVS.
     /// With source NAT, each real server has ports for 30,000.
     pub fn write_entries(&self, service: usize, count: u32) -> Result<()> {
-        let (method, vip) = (self.layout.services[service].0, self.layout.address(service));
+        let method = self.layout.services[service].0;
+        let vip = self.layout.address(service);
         if matches!(method, Method::Direct | Method::Tunnel) {
             // The real servers now drop these packets as forged.
             let own = format!("route replace local {NETWORK} dev lo");
@@ -30,7 +31,8 @@ impl Site {
         }
         let servers = Vec::from_iter(self.layout.real_servers(method));
         let line = |nth: u32| {
-            let (from, port) = (client(nth), vip.port());
+            let from = client(nth);
+            let port = vip.port();
             let real = servers[(nth / PORTS) as usize % servers.len()];
             let source = if method == Method::SourceVip { vip.ip() } else { from.ip() };
             format!(
@@ -49,7 +51,8 @@ impl Site {
     /// The established entries of a service on the holder, where [`write_entries`](Self::write_entries)
     /// puts them.
     pub fn count_entries(&self, service: usize) -> Result<u32> {
-        let (method, vip) = (self.layout.services[service].0, self.layout.address(service));
+        let method = self.layout.services[service].0;
+        let vip = self.layout.address(service);
         if matches!(method, Method::Direct | Method::Tunnel) {
             let table = self.holder_host().run("ipvsadm", &["-Ln", "-t", &vip.to_string()])?;
             let active = |line: &str| line.split_whitespace().nth_back(1)?.parse::<u32>().ok();

@@ -90,7 +90,8 @@ fn the_hosts_settings_are_restored_and_another_programs_daemon_stays() -> Result
 #[test]
 fn without_a_copy_they_live_by_hashing() -> Result<()> {
     with_module("ip_vs", || {
-        let (services, settings) = (vec![(Direct, "mh")], SWITCHED_OFF);
+        let services = vec![(Direct, "mh")];
+        let settings = SWITCHED_OFF;
         let mut site = start(Layout { services, settings, ..Layout::new("ipvs", &[]) })?;
         let clients = site.open(|_| Load::mixed(COUNT))?;
         let takeover_ns = site.go_through(Event::Crash, &clients)?.takeover_ns;

@@ -96,8 +96,8 @@ impl Copies {
         for &ClientConnection { vip, port, client, client_port } in &ended {
             let Some(&group) = self.scope.vips.get(&vip) else { continue };
             let id = Id::new(Kind::Tcp, (client, client_port).into(), (vip, port).into());
-            if let Some(known) =
-                self.store.get(group, id).filter(|_| self.held.contains_key(&group))
+            if self.held.contains_key(&group)
+                && let Some(known) = self.store.get(group, id)
             {
                 self.lose(group, &known.record, now);
             }

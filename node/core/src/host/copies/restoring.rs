@@ -65,7 +65,8 @@ impl Copies {
         let Some((group, restore)) = restores.min_by_key(|(_, it)| it.stage as u8) else {
             return Vec::new();
         };
-        let (mut due, mut last) = (Vec::new(), None);
+        let mut due = Vec::new();
+        let mut last = None;
         for stored in self.store.after(group, restore.last).take(LOOKED_AT) {
             let record = stored.record;
             let is_due = match restore.stage {
@@ -179,7 +180,9 @@ impl Copies {
                 target,
                 admits_clients: stage == Stage::Rest || !self.may_be_disturbed(&target),
             });
-            all.extend(held.filter(|_| matches!(stage, Stage::Urgent | Stage::Rest)));
+            if matches!(stage, Stage::Urgent | Stage::Rest) {
+                all.extend(held);
+            }
         }
         all
     }

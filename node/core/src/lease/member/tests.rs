@@ -170,7 +170,8 @@ fn with_connection_sync_the_release_waits_until_the_connections_are_sent() {
 #[test]
 fn a_release_waits_for_connections_only_briefly() {
     let mut bench = Bench::syncing(Fencing::Program);
-    let (limit, instant) = (Duration::from_millis(250), Duration::from_nanos(1));
+    let limit = Duration::from_millis(250);
+    let instant = Duration::from_nanos(1);
     bench.surrender();
     assert!(!bench.wait(limit - instant).contains("release"));
     assert_eq!(bench.member.poll_timeout(bench.now), bench.now.after(instant));

@@ -63,7 +63,8 @@ impl CopySender {
 async fn store(transport: Transport, parts: Vec<Part>) -> Outcome {
     let parts = parts.into_iter().map(|part| {
         let Part { group, epoch, snapshot, sequence, records, ends_snapshot, asks_for_rest } = part;
-        let (group, epoch) = (group.0, epoch.0);
+        let group = group.0;
+        let epoch = epoch.0;
         CopyPart { group, epoch, snapshot, sequence, records, ends_snapshot, asks_for_rest }
     });
     match CopiesClient::new(transport).store(CopyRequest { parts: parts.collect() }).await {
@@ -107,7 +108,8 @@ impl copies_server::Copies for CopyReceiver {
                 ends_snapshot,
                 asks_for_rest,
             } = part;
-            let (group, epoch) = (GroupId(group), Epoch(epoch));
+            let group = GroupId(group);
+            let epoch = Epoch(epoch);
             Part { group, epoch, snapshot, sequence, records, ends_snapshot, asks_for_rest }
         });
         let (sender, answer) = oneshot::channel();

@@ -154,7 +154,7 @@ impl Kernel {
             }
             Err(error) => (records.clone(), Some(error)),
         };
-        if let Some(error) = why.filter(|_| *refused == 0) {
+        if let (Some(error), 0) = (why, *refused) {
             tracing::warn!(%error, "the kernel refuses copied connections, so their clients are reset");
         }
         (*written, *refused) =

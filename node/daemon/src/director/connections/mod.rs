@@ -141,7 +141,9 @@ impl Connections {
         let serves = scope.groups().iter().any(|group| open.contains_key(group));
         let obstacle =
             obstacle.or_else(|| serves.then(|| self.kernel.listen(&scope, master)).flatten());
-        if let Some(problem) = obstacle.as_ref().filter(|_| obstacle != self.obstacle) {
+        if obstacle != self.obstacle
+            && let Some(problem) = &obstacle
+        {
             tracing::warn!("balanced connections do not outlive a failover here: {problem}");
         }
         scope.is_obstructed = obstacle.is_some();
@@ -171,7 +173,9 @@ impl Connections {
     /// Does what is due after an event.
     fn advance(&mut self, mut may_change_report: bool) {
         self.kernel.work(&mut self.copies);
-        if let Some(serial) = self.serial.filter(|_| self.kernel.is_ready(&self.copies)) {
+        if let Some(serial) = self.serial
+            && self.kernel.is_ready(&self.copies)
+        {
             wake::if_changed(&self.inputs.services.restored, serial);
             // The VIPs are bound next, before the first tickle is due.
             self.tickles.add(self.copies.take_told(), boot_now());

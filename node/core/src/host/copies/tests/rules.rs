@@ -49,7 +49,8 @@ fn the_next_holder_writes_what_it_can_keep_and_tells_the_other_clients() {
 fn new_clients_are_admitted_only_once_the_spare_ports_are_written() {
     let mut site = with_connections(3000);
     site.grant(1);
-    let (later, next) = (site.now.after(Duration::from_secs(1)), &mut site.directors[1]);
+    let later = site.now.after(Duration::from_secs(1));
+    let next = &mut site.directors[1];
     assert_eq!(next.copies.hold(site.now), [], "the urgent records may be quick");
     let spare = next.records().iter().filter(|it| SPARE_PORTS.contains(&it.source.port())).count();
     while !next.copies.hold(later)[0].admits_clients {

@@ -23,7 +23,8 @@ struct Run {
 
 impl Run {
     fn step(&mut self) {
-        let (nth, holder) = (self.random.below(NODES.len()), self.site.holder());
+        let nth = self.random.below(NODES.len());
+        let holder = self.site.holder();
         self.site.now = self.site.now.after(Duration::from_millis(self.random.in_range(0, 20)));
         match self.random.below(10) {
             // A holder's VIP is bound only after it has applied its lease.
@@ -31,7 +32,8 @@ impl Run {
             3 => self.site.apply(nth),
             4..=6 => self.deliver(),
             _ => {
-                let (director, now) = (&mut self.site.directors[nth], self.site.now);
+                let director = &mut self.site.directors[nth];
+                let now = self.site.now;
                 director.work(now);
                 director.copies.handle_tick(now);
                 self.calls.extend(director.copies.take_calls(now).into_iter().map(
@@ -69,7 +71,8 @@ impl Run {
             return;
         }
         let call = self.calls.swap_remove(self.random.below(self.calls.len()));
-        let (directors, now) = (&mut self.site.directors, self.site.now);
+        let directors = &mut self.site.directors;
+        let now = self.site.now;
         let answer = self
             .random
             .chance(90)
@@ -87,7 +90,8 @@ impl Run {
     /// Runs until the `next` holder has everything, as a planned move does.
     fn wait_for_copy(&mut self, next: usize) {
         for _ in 0..100_000 {
-            let (holder, now) = (&self.site.directors[self.site.holder()].copies, self.site.now);
+            let holder = &self.site.directors[self.site.holder()].copies;
+            let now = self.site.now;
             let incarnation = self.site.state.members[&NODES[next]].incarnation;
             let standby =
                 holder.standbys.get(&NODES[next]).filter(|it| it.incarnation == incarnation);
