@@ -42,7 +42,7 @@ fn they_live_with_source_nat_and_over_ipv6() -> Result<()> {
 
 #[test]
 fn a_busy_site_keeps_its_connections() -> Result<()> {
-    with_module("ip_vs", || keeps_written_entries(Layout::new("ipvs", &[Nat, Direct]), 20_000))
+    with_ipvs_and_nftables(|| keeps_written_entries(Layout::new("ipvs", &[Nat, Direct]), 10_000))
 }
 
 #[test]

@@ -198,7 +198,13 @@ impl Copies {
         let since = self.store.mark(now);
         self.held.insert(
             group,
-            Holding { epoch, since, had_copy, restore: Some(Restore::all(now)), late: Vec::new() },
+            Holding {
+                epoch,
+                since,
+                had_copy,
+                restore: Some(Restore::all(self.store.others(), now)),
+                late: Vec::new(),
+            },
         );
     }
 
@@ -264,8 +270,12 @@ impl Copies {
     #[must_use]
     pub fn poll_timeout(&self, now: BootNanos) -> Option<BootNanos> {
         let calls = self.standbys.values().filter_map(Standby::next_call);
-        let restore = self.is_restoring().then_some(now);
-        calls.chain(restore).chain(self.upkeep.next_erasure()).chain(self.next_scan()).min()
+        let calls = calls.map(|due| due.max(self.busy_until()));
+        calls
+            .chain(self.next_write(now))
+            .chain(self.upkeep.next_erasure())
+            .chain(self.next_scan())
+            .min()
     }
 
     /// The held groups whose leases are open.

@@ -14,10 +14,13 @@ use super::Copies;
 const SLICE: usize = 256;
 const LOOKED_AT: usize = 4096;
 
-/// A small table is usually written before the hold could be loaded, and so are the urgent records of a
-/// large one.
+/// A small table is usually written before the hold could be loaded.
 const SMALL: usize = 1000;
 const HOLD_AFTER: Duration = Duration::from_millis(10);
+
+/// The bulk of a large table waits until the VIP can be bound, so that `nft` has the processors. It does
+/// not wait longer than this, since the hold may fail.
+const BULK_AFTER: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Restore {
@@ -25,6 +28,8 @@ pub(super) struct Restore {
     last: Option<Id>,
     /// From when the hold is needed.
     holds_at: BootNanos,
+    /// From when [`Stage::Rest`] is written.
+    bulk_at: BootNanos,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,8 +44,19 @@ enum Stage {
 }
 
 impl Restore {
-    pub(super) fn all(now: BootNanos) -> Self {
-        Self { stage: Stage::Urgent, last: None, holds_at: now.after(HOLD_AFTER) }
+    pub(super) fn all(records: usize, now: BootNanos) -> Self {
+        match records < SMALL {
+            true => Self { holds_at: now.after(HOLD_AFTER), ..Self::at(Stage::Urgent, now) },
+            false => Self { bulk_at: now.after(BULK_AFTER), ..Self::at(Stage::Urgent, now) },
+        }
+    }
+
+    fn at(stage: Stage, now: BootNanos) -> Self {
+        Self { stage, last: None, holds_at: now, bulk_at: now }
+    }
+
+    fn is_due(&self, now: BootNanos) -> bool {
+        self.stage != Stage::Rest || now >= self.bulk_at
     }
 
     fn is_slow(&self, now: BootNanos) -> bool {
@@ -59,9 +75,28 @@ impl Copies {
         self.served().any(|(_, held)| held.restore.is_some())
     }
 
+    /// When [`take_writes`](Self::take_writes) next has work.
+    pub(super) fn next_write(&self, now: BootNanos) -> Option<BootNanos> {
+        let restores = self.served().filter_map(|(_, held)| held.restore);
+        restores.map(|it| if it.is_due(now) { now } else { it.bulk_at }).min()
+    }
+
+    /// Until when the calls wait, as the bulk of the writes does.
+    pub(super) fn busy_until(&self) -> BootNanos {
+        self.served().filter_map(|(_, held)| Some(held.restore?.bulk_at)).max().unwrap_or_default()
+    }
+
+    /// Call this when the VIPs of the open leases need not wait any longer.
+    pub fn handle_ready(&mut self, now: BootNanos) {
+        for restore in self.held.values_mut().filter_map(|held| held.restore.as_mut()) {
+            restore.bulk_at = restore.bulk_at.min(now);
+        }
+    }
+
     /// The next records to write. Write them, and handle the waiting events, before any other call.
     pub fn take_writes(&mut self, now: BootNanos) -> Vec<Record> {
         let restores = self.served().filter_map(|(group, held)| Some((group, held.restore?)));
+        let restores = restores.filter(|(_, restore)| restore.is_due(now));
         let Some((group, restore)) = restores.min_by_key(|(_, it)| it.stage as u8) else {
             return Vec::new();
         };
@@ -96,9 +131,7 @@ impl Copies {
             (Stage::Rest | Stage::Templates, None) => Some(Stage::Done),
             (Stage::Done, None) => None,
         };
-        let is_long = stage == Some(Stage::Rest) && self.store.others() >= SMALL;
-        let holds_at = if is_long { restore.holds_at.min(now) } else { restore.holds_at };
-        held.restore = stage.map(|stage| Restore { stage, last, holds_at });
+        held.restore = stage.map(|stage| Restore { stage, last, ..restore });
         due.retain(|record| {
             let fate = self.scope.fate(record);
             match fate {
@@ -126,11 +159,7 @@ impl Copies {
                 self.learn(group, record, None, Origin::Copy, now);
                 self.held.entry(group).and_modify(|held| {
                     held.late.push(*record);
-                    held.restore.get_or_insert(Restore {
-                        stage: Stage::Done,
-                        last: None,
-                        holds_at: now,
-                    });
+                    held.restore.get_or_insert(Restore::at(Stage::Done, now));
                 });
             }
         }
@@ -148,7 +177,7 @@ impl Copies {
     /// Call this after another program has removed our nftables tables, and they were written again.
     pub fn handle_repair(&mut self, may_have_broken: bool, now: BootNanos) {
         for group in Vec::from_iter(self.served().map(|(group, _)| group)) {
-            let templates = Restore { stage: Stage::Templates, last: None, holds_at: now };
+            let templates = Restore::at(Stage::Templates, now);
             if !self.scope.is_ipvs() {
                 self.held.entry(group).and_modify(|held| _ = held.restore.get_or_insert(templates));
             }

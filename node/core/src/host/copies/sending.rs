@@ -139,6 +139,9 @@ impl Copies {
     /// The calls to make now. Pass the end of each to [`handle_outcome`](Self::handle_outcome).
     pub fn take_calls(&mut self, now: BootNanos) -> Vec<(NodeId, Vec<Part>)> {
         let mut calls = Vec::new();
+        if now < self.busy_until() {
+            return calls;
+        }
         let due =
             self.standbys.iter_mut().filter(|(_, it)| it.next_call().is_some_and(|at| at <= now));
         for (node, standby) in due {

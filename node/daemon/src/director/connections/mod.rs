@@ -177,6 +177,7 @@ impl Connections {
             && self.kernel.is_ready(&self.copies)
         {
             wake::if_changed(&self.inputs.services.restored, serial);
+            self.copies.handle_ready(boot_now());
             // The VIPs are bound next, before the first tickle is due.
             self.tickles.add(self.copies.take_told(), boot_now());
         }

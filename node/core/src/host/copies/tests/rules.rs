@@ -49,14 +49,20 @@ fn the_next_holder_writes_what_it_can_keep_and_tells_the_other_clients() {
 fn new_clients_are_admitted_only_once_the_spare_ports_are_written() {
     let mut site = with_connections(3000);
     site.grant(1);
-    let later = site.now.after(Duration::from_secs(1));
+    let later = site.now;
     let next = &mut site.directors[1];
-    assert_eq!(next.copies.hold(site.now), [], "the urgent records may be quick");
     let spare = next.records().iter().filter(|it| SPARE_PORTS.contains(&it.source.port())).count();
     while !next.copies.hold(later)[0].admits_clients {
         next.work(later);
     }
-    assert!(spare > 0 && next.kernel.len() == spare);
+    next.work(later);
+    assert!(spare > 0 && next.kernel.len() == spare, "the rest waits for the VIP");
+    assert!(
+        next.copies.poll_timeout(later) > Some(later) && next.copies.take_calls(later).is_empty()
+    );
+    next.copies.handle_ready(later);
+    next.work(later);
+    assert!(next.kernel.len() > spare);
     site.run(200);
     assert_eq!(
         (site.directors[1].kernel.len(), site.directors[1].copies.hold(later)),
@@ -68,7 +74,7 @@ fn new_clients_are_admitted_only_once_the_spare_ports_are_written() {
 fn a_second_failover_in_the_middle_of_a_snapshot_loses_nothing() {
     let mut site = with_connections(10_000);
     site.grant(1);
-    site.run(10);
+    site.run(110);
     assert_eq!(site.copy_of(2), CopyState::Behind);
     site.grant(2);
     site.run(1000);
