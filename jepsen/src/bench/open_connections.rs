@@ -203,6 +203,13 @@ fn measure_busy(binary: &Path, busy: Busy, print: impl Fn(&str)) -> Result<bool>
         let tally = requests.finish()?;
         let all = site.exchange(Duration::ZERO, &clients)?;
         let lived: usize = all.iter().map(|fates| fates.total().lived).sum();
+        for (service, fates) in all.iter().enumerate().filter(|(_, it)| it.oldest_lost_ns.is_some())
+        {
+            let port = fates.oldest_lost_port;
+            let entries = format!("conntrack -L 2>/dev/null | grep 'port={port} ' || true");
+            let entries = site.holder_host().run("sh", &["-c", &entries])?;
+            print(&format!("lost in service {service}: {fates:?}\n{entries}"));
+        }
         let stall_ns = all.iter().map(|fates| fates.stall_ns).max().unwrap_or(0);
         let kept = count(&site)?;
         let requests = tally.total();

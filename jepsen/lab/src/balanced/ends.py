@@ -107,6 +107,7 @@ class Client:
         self.end.setsockopt(*RESET_ON_CLOSE)
         self.end.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         self.end.bind(("", own_port))
+        self.own_port = own_port
         self.end.connect((address, port))
         self.end.send(kind)
         _, self.name, _, self.number, _ = FRAME.unpack(self.end.recv(FRAME.size, socket.MSG_WAITALL))
@@ -174,8 +175,8 @@ def connect(address, port, first_port, count, kinds, per_second):
             poll.register(client.end, select.EPOLLIN)
             talkers.extend([client] * (client.kind in (TALKS, UDP)))
             news["opened", client.kind] += 1
-        oldest_ns = next((client.opened_ns for client in unproven), 0)
-        for name, value in ("oldest", oldest_ns), ("stall", Client.stall_ns):
+        oldest_ns, own_port = next(((it.opened_ns, it.own_port) for it in unproven), (0, 0))
+        for name, value in ("oldest", oldest_ns), ("port", own_port), ("stall", Client.stall_ns):
             if last.get(name, 0) != value:
                 last[name] = value
                 print(name, value)

@@ -120,6 +120,8 @@ pub struct Fates {
     pub errors_ns: Vec<u64>,
     /// When the oldest connection was opened that has not lived.
     pub oldest_lost_ns: Option<u64>,
+    /// That connection's own port, or 0.
+    pub oldest_lost_port: u16,
     /// The longest that an answer, or a piece of a download, has taken by TCP.
     pub stall_ns: u64,
 }
@@ -141,6 +143,7 @@ impl Fates {
     fn add(&mut self, line: &str) -> Option<()> {
         match *Vec::from_iter(line.split(' ')) {
             ["oldest", at_ns] => self.oldest_lost_ns = at_ns.parse().ok().filter(|it| *it > 0),
+            ["port", port] => self.oldest_lost_port = port.parse().ok()?,
             ["stall", span_ns] => self.stall_ns = span_ns.parse().ok()?,
             [event, kind, count, at_ns] => {
                 let counts = &mut self.by_kind[KINDS.find(kind)?];
