@@ -43,10 +43,12 @@ pub(super) struct Injected {
 }
 
 impl Injected {
-    /// No fault may cost a healthy server, and a reload must cost nothing.
+    /// No fault may cost a healthy server, no move an open connection, and a reload must cost nothing.
     pub(super) fn is_good(&self, tally: &Tally) -> bool {
         let is_free = self.broken == 0 && tally.during(self.span_ns.clone()).failed == 0;
-        self.taken_out == 0 && (is_free || self.fault != Fault::Reload)
+        self.taken_out == 0
+            && (self.broken == 0 || !matches!(self.fault, Fault::Move(_)))
+            && (is_free || self.fault != Fault::Reload)
     }
 
     pub(super) fn row(&self, balancer: &str, tally: &Tally) -> String {
