@@ -103,8 +103,7 @@ impl NftSocket {
         let mut bytes = Vec::new();
         emit(libc::NFNL_MSG_BATCH_BEGIN, 0, [0, 0, high, low], &[], &mut bytes);
         for request in requests {
-            let is_deletion =
-                matches!(request.kind, libc::NFT_MSG_DELTABLE | libc::NFT_MSG_DELRULE);
+            let is_deletion = request.kind == libc::NFT_MSG_DELTABLE;
             request.emit(if is_deletion { 0 } else { NLM_F_CREATE | NLM_F_APPEND }, &mut bytes);
         }
         emit(libc::NFNL_MSG_BATCH_END, 0, [0, 0, high, low], &[], &mut bytes);

@@ -24,23 +24,18 @@ pub struct Held {
 
 const IS_SYN: &str = "tcp flags & (syn | ack) == syn";
 
-/// The chain that keeps new clients out. To admit them all, nothing else must change.
-pub const CLOSED_CHAIN: &str = "closed";
-
 /// Empty if nothing is `held`.
 #[must_use]
 pub fn hold_table(held: &[Held], is_ipvs: bool) -> Contents {
     let mut contents = Contents::default();
-    if held.is_empty() {
+    // The first datagram of a UDP flow looks like any other, so those entries are written first.
+    let held = held.iter().filter(|it| it.target.kind == Kind::Tcp || !it.admits_clients);
+    let targets = || held.clone().map(|it| it.target);
+    if targets().next().is_none() {
         return contents;
     }
-    let closed = || held.iter().filter(|it| !it.admits_clients).map(|it| it.target);
-    // The first datagram of a UDP flow looks like any other, so those entries are written first.
-    let of_udp = closed().filter(|it| it.kind == Kind::Udp).map(|it| (it.kind, it.real));
-    let to_closed = drops("daddr . th dport", closed().map(|it| (it.kind, it.vip)));
-    contents.add_chain(CLOSED_CHAIN, [to_closed, drops("saddr . th sport", of_udp)].concat());
-    let to_closed = vec![format!("jump {CLOSED_CHAIN}")];
-    let targets = || held.iter().map(|it| it.target).filter(|it| it.kind == Kind::Tcp);
+    let closed = held.clone().filter(|it| !it.admits_clients).map(|it| it.target);
+    let to_closed = drops("daddr . th dport", closed.map(|it| (it.kind, it.vip)));
     let to_services = drops("daddr . th dport", targets().map(|it| (it.kind, it.vip)));
     let from_servers = drops("saddr . th sport", targets().map(|it| (it.kind, it.real)));
     let pass_syn = vec![format!("{IS_SYN} accept")];

@@ -11,7 +11,7 @@ mod store;
 #[cfg(test)]
 mod tests;
 
-pub use hold::{CLOSED_CHAIN, Held, SPARE_PORTS, hold_table};
+pub use hold::{Held, SPARE_PORTS, hold_table};
 pub use record::{Id, InvalidRecord, Kind, Record, State, decode};
 pub use scope::{Backend, Fate, IpvsTimeouts, Place, Scope, Source};
 pub use store::{Origin, Put, Store, Stored, Target};

@@ -184,18 +184,15 @@ fn the_hold_lets_new_clients_in_once_they_can_disturb_nothing() {
         kind,
         source: Some([10, 0, 0, 1].into()),
     };
-    let table = |kind, admits_clients, is_ipvs| {
-        hold_table(&[Held { target: target(kind), admits_clients }], is_ipvs)
+    let script = |kind, admits_clients| {
+        hold_table(&[Held { target: target(kind), admits_clients }], false).script("t")
     };
-    for (kind, is_ipvs) in
-        [Kind::Tcp, Kind::Udp].into_iter().flat_map(|it| [(it, false), (it, true)])
-    {
-        let [closed, open] = [false, true].map(|admits| table(kind, admits, is_ipvs));
-        assert!(closed.rule_counts().any(|(chain, _)| chain == CLOSED_CHAIN));
-        assert_eq!(closed.flushed(CLOSED_CHAIN), open);
-        assert_eq!(open.script("t").contains("drop"), kind == Kind::Tcp);
-    }
-    let open = table(Kind::Tcp, true, false).script("t");
+    let [closed, open] = [false, true].map(|admits| script(Kind::Tcp, admits));
+    assert!(closed.find("10.0.0.1 . 80 } drop") < closed.find("== syn accept"), "{closed}");
     assert!(open.find("10.0.0.1 . 80 } drop") > open.find("== syn accept"), "{open}");
     assert!(open.contains("snat ip to 10.0.0.1:1024-5119"), "{open}");
+    assert_eq!(
+        [false, true].map(|admits| script(Kind::Udp, admits).contains("drop")),
+        [true, false]
+    );
 }

@@ -5,14 +5,12 @@ use std::io;
 use std::sync::mpsc;
 use std::thread::JoinHandle;
 
-use leasehold_dataplane_core::connection::CLOSED_CHAIN;
 use leasehold_dataplane_core::service::Contents;
 use tokio::sync::watch;
 
 use super::own_table::{delete, delete_all_with};
-use super::program::{NftError, nft};
-use super::rules::RULE_CHAIN;
-use crate::netlink::nftables::{Message, NftSocket};
+use super::whole_table::WholeTable;
+use crate::netlink::nftables::NftSocket;
 
 pub(super) const NAME: &str = "leasehold-hold";
 
@@ -72,11 +70,11 @@ impl HoldTable {
         let wanted = self.wanted.subscribe();
         let loaded = self.loaded.clone();
         let run = move || {
-            let mut table = Loaded::default();
+            let mut table = WholeTable::new(NAME);
             let mut has_warned = false;
             for () in requests {
                 let (number, contents) = wanted.borrow().clone();
-                match table.put(contents) {
+                match table.put(&contents) {
                     Ok(()) => drop(loaded.send_replace(number)),
                     Err(_) if has_warned => {}
                     Err(error) => {
@@ -90,37 +88,6 @@ impl HoldTable {
             delete(&[NAME]);
         };
         Ok((sender, std::thread::Builder::new().name("hold".to_owned()).spawn(run)?))
-    }
-}
-
-/// The table as its thread has written it. It lasts only for seconds, so its rules are not verified.
-#[derive(Default)]
-struct Loaded {
-    socket: Option<NftSocket>,
-    contents: Contents,
-}
-
-impl Loaded {
-    fn put(&mut self, wanted: Contents) -> Result<(), NftError> {
-        let socket = self.socket.take().map_or_else(NftSocket::open, Ok)?;
-        let socket = self.socket.insert(socket);
-        let before = std::mem::take(&mut self.contents);
-        if wanted.is_empty() {
-            delete_all_with(socket, &[NAME]);
-            return Ok(());
-        }
-        let exists = !before.is_empty() && socket.table(NAME)?.is_some();
-        match exists && before == wanted {
-            true => {}
-            // New clients wait for this, and `nft` is slow.
-            false if exists && before.flushed(CLOSED_CHAIN) == wanted => {
-                let flush = Message::new(libc::NFT_MSG_DELRULE, NAME);
-                socket.transact(&[flush.with_text(RULE_CHAIN, CLOSED_CHAIN)])?;
-            }
-            false => drop(nft(&["-f", "-"], &wanted.script(NAME))?),
-        }
-        self.contents = wanted;
-        Ok(())
     }
 }
 

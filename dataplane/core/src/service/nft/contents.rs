@@ -53,13 +53,6 @@ impl Contents {
         Self { objects: BTreeMap::new(), ..self }
     }
 
-    /// The same, with this `chain` emptied.
-    #[must_use]
-    pub fn flushed(mut self, chain: &str) -> Self {
-        self.chains.entry(chain.to_owned()).and_modify(|chain| chain.rules.clear());
-        self
-    }
-
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.chains.is_empty()

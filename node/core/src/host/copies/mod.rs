@@ -271,11 +271,8 @@ impl Copies {
     pub fn poll_timeout(&self, now: BootNanos) -> Option<BootNanos> {
         let calls = self.standbys.values().filter_map(Standby::next_call);
         let calls = calls.map(|due| due.max(self.busy_until()));
-        calls
-            .chain(self.next_write(now))
-            .chain(self.upkeep.next_erasure())
-            .chain(self.next_scan())
-            .min()
+        let erasure = if self.is_restoring() { None } else { self.upkeep.next_erasure() };
+        calls.chain(self.next_write(now)).chain(erasure).chain(self.next_scan()).min()
     }
 
     /// The held groups whose leases are open.
