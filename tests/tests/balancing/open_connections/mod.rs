@@ -149,28 +149,29 @@ fn assert_told(fates: &Fates, what: &str) {
     assert_eq!((fates.total().opened, fates.total().hung()), (COUNT, 0), "{what}: {fates:?}");
 }
 
-fn newest_are_told(is_ipv6: bool) -> Result<()> {
+fn are_told(is_ipv6: bool) -> Result<()> {
     let mut site = start(Layout { is_ipv6, ..Layout::new("nftables", &[SourceNat, Local, Nat]) })?;
-    for fault in [Fault::KillDaemon, Fault::Move] {
+    for event in [Event::Crash, Event::Drain] {
         let clients = site.open(|_| Load::mixed(COUNT))?;
-        site.fail(fault, false, &clients)?;
+        wait_until_copied(&site, event)?;
+        site.go_through(event, &clients)?;
         let all = site.exchange(Duration::from_secs(2), &clients)?;
         for (fates, (method, _)) in all.iter().zip(&site.layout.services) {
-            assert_told(fates, &format!("{}, {}", fault.name(), method.name()));
+            assert_told(fates, &format!("{}, {}", event.name(), method.name()));
         }
-        assert_eq!(all[2].total(), Counts::all_live(COUNT), "{}", fault.name());
+        assert_eq!(all[2].total(), Counts::all_live(COUNT), "{}", event.name());
     }
     Ok(())
 }
 
 #[test]
-fn masqueraded_and_local_ones_learn_of_a_crash_and_a_move() -> Result<()> {
-    newest_are_told(false)
+fn masqueraded_and_local_ones_learn_of_a_crash_and_a_drain() -> Result<()> {
+    are_told(false)
 }
 
 #[test]
 fn they_learn_of_it_over_ipv6_too() -> Result<()> {
-    newest_are_told(true)
+    are_told(true)
 }
 
 #[test]
