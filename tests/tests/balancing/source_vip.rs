@@ -198,6 +198,8 @@ fn servers_see_the_vip_through_moves(dataplane: &'static str) -> Result<()> {
 
     site.move_to(1 - first)?;
     assert_sources(&site, 1 - first)?;
+    // Sleeps until the former holder has erased its clients' entries.
+    std::thread::sleep(std::time::Duration::from_secs(3));
     for socket in &own_flows {
         cluster.wait_for("the former holder's own flow", |_| ask(socket).ok())?;
     }

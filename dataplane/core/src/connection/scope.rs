@@ -144,8 +144,16 @@ impl Scope {
             || self.vips.contains_key(&real);
         let is_ftp = self.is_ipvs() && record.vip.port() == FTP && place.is_nat(&record);
         let is_portable = record.kind.is_template()
-            || !(ends_here || is_ftp) && self.has_portable_source(&record, place);
+            || !(ends_here || is_ftp || self.is_own(&record))
+                && self.has_portable_source(&record, place);
         Some((Record { is_portable, ..record }, place))
+    }
+
+    /// Whether a program on this host has opened the connection. Its entry goes on working here after
+    /// a move, and would mislead any other director.
+    #[must_use]
+    pub fn is_own(&self, record: &Record) -> bool {
+        !record.kind.is_template() && self.own_addresses.contains(&record.client.ip())
     }
 
     fn has_portable_source(&self, record: &Record, place: Place<'_>) -> bool {

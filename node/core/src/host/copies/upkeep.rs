@@ -76,13 +76,16 @@ impl Copies {
 
     /// Otherwise the entries of connections that close elsewhere would stay for days.
     pub(super) fn erase_later(&mut self, group: GroupId, now: BootNanos) {
-        for stored in self.store.after(group, None).filter(|it| it.record.state != State::Lost) {
-            self.upkeep.erase(group, &stored.record, now.after(ERASED_AFTER));
+        let all = self.store.after(group, None).map(|stored| stored.record);
+        for record in all.filter(|it| it.state != State::Lost && !self.scope.is_own(it)) {
+            self.upkeep.erase(group, &record, now.after(ERASED_AFTER));
         }
     }
 
     pub(super) fn erase_soon(&mut self, group: GroupId, record: &Record, now: BootNanos) {
-        self.upkeep.erase(group, record, now.after(ERASED_AFTER));
+        if !self.scope.is_own(record) {
+            self.upkeep.erase(group, record, now.after(ERASED_AFTER));
+        }
     }
 
     /// Ends the connections that must leave their real servers. A sweep finds those that come later.

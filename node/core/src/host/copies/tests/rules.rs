@@ -285,3 +285,18 @@ fn an_entry_that_makes_no_events_is_found_gone() {
     site.run(31_000);
     assert_eq!(site.directors[1].records(), []);
 }
+
+#[test]
+fn a_holders_own_connection_keeps_its_entry_there_and_gets_none_elsewhere() {
+    let mut site = Site::new();
+    let own = Record { source: connection(0).client, ..connection(0) };
+    site.scope.own_addresses.insert(own.client.ip());
+    site.apply(0);
+    site.event(own);
+    site.run(100);
+    for holder in [1, 0] {
+        site.grant(holder);
+        site.run(3000);
+        assert_eq!([0, 1].map(|nth| site.directors[nth].kernel.len()), [1, 0]);
+    }
+}
