@@ -129,7 +129,7 @@ fn assert_sample_in_manual(demo: &Process) {
     let mut lines = demo.output();
     lines.retain(|line| !line.contains("unoptimised build"));
     let sample = Sample::new("docs/start/demo.md", "demo").masking(r"\b([dr]s)\d", "$1");
-    sample.assert_shows(&lines.join("\n"));
+    sample.masking(r"\d+ kB", "SIZE").assert_shows(&lines.join("\n"));
 }
 
 #[test]
