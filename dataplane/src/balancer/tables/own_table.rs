@@ -59,8 +59,12 @@ impl OwnTable {
         if contents.is_empty() {
             return Ok(delete_with(&self.socket, self.name)?);
         }
-        let script = contents.script(self.name);
         for _ in 0..WRITES_MAX {
+            // After a deletion, `nft` waits for all processors before it exits. A takeover must not.
+            let script = match self.identity()? {
+                Some(_) => contents.script(self.name),
+                None => contents.new_table(self.name),
+            };
             nft(&["-f", "-"], &script)?;
             let verified = self.socket.generation().ok();
             let identity = self.identity()?;

@@ -75,8 +75,13 @@ impl Contents {
     /// One transaction that replaces the `table`, whether or not it exists.
     #[must_use]
     pub fn script(&self, table: &str) -> String {
-        let block = self.block(table, |_| true);
-        format!("add table inet {table}\ndelete table inet {table}\n{block}")
+        format!("add table inet {table}\ndelete table inet {table}\n{}", self.new_table(table))
+    }
+
+    /// One transaction that adds a `table` which does not exist.
+    #[must_use]
+    pub fn new_table(&self, table: &str) -> String {
+        self.block(table, |_| true)
     }
 
     /// An older `nft` knows only the objects that are declared here. One that exists stays as it is.
