@@ -139,11 +139,8 @@ impl Copies {
                 // An entry from an earlier lease may still lead to the dead server.
                 _ if self.scope.is_stale(record) => self.end(group, record, now),
                 Fate::Tell => {
-                    if record.state == State::Lost
-                        && !self.scope.is_ipvs()
-                        && !self.scope.is_own(record)
-                    {
-                        self.upkeep.erase(group, record, now);
+                    if record.state == State::Lost && !self.scope.is_ipvs() {
+                        self.upkeep.erase_unless_own(&self.scope, group, record, now);
                     }
                     self.tell(record);
                     self.lose(group, record, now);

@@ -44,7 +44,20 @@ impl Upkeep {
         self.erasures.values().map(|erasure| erasure.due).min()
     }
 
-    pub(super) fn erase(&mut self, group: GroupId, record: &Record, due: BootNanos) {
+    /// The entry of one of this host's own connections works without the lease, so it stays.
+    pub(super) fn erase_unless_own(
+        &mut self,
+        scope: &Scope,
+        group: GroupId,
+        record: &Record,
+        due: BootNanos,
+    ) {
+        if !scope.is_own(record) {
+            self.erase(group, record, due);
+        }
+    }
+
+    fn erase(&mut self, group: GroupId, record: &Record, due: BootNanos) {
         let erasure = self.erasures.entry(group).or_insert(Erasure { due, ..Erasure::default() });
         erasure.due = erasure.due.min(due);
         record.encode(&mut erasure.records);
@@ -77,15 +90,13 @@ impl Copies {
     /// Otherwise the entries of connections that close elsewhere would stay for days.
     pub(super) fn erase_later(&mut self, group: GroupId, now: BootNanos) {
         let all = self.store.after(group, None).map(|stored| stored.record);
-        for record in all.filter(|it| it.state != State::Lost && !self.scope.is_own(it)) {
-            self.upkeep.erase(group, &record, now.after(ERASED_AFTER));
+        for record in all.filter(|it| it.state != State::Lost) {
+            self.upkeep.erase_unless_own(&self.scope, group, &record, now.after(ERASED_AFTER));
         }
     }
 
     pub(super) fn erase_soon(&mut self, group: GroupId, record: &Record, now: BootNanos) {
-        if !self.scope.is_own(record) {
-            self.upkeep.erase(group, record, now.after(ERASED_AFTER));
-        }
+        self.upkeep.erase_unless_own(&self.scope, group, record, now.after(ERASED_AFTER));
     }
 
     /// Ends the connections that must leave their real servers. A sweep finds those that come later.
