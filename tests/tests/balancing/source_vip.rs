@@ -195,11 +195,15 @@ fn servers_see_the_vip_through_moves(dataplane: &'static str) -> Result<()> {
         assert!(ask(&socket).expect("a reply").ends_with(&format!(" {own}")));
         socket
     });
+    let flows = || {
+        let entries = director.run("conntrack", &["-L", "-p", "udp", "-s", "192.168.1.50"]);
+        entries.ok().map(|entries| entries.lines().count())
+    };
+    assert!(flows() > Some(0));
 
     site.move_to(1 - first)?;
     assert_sources(&site, 1 - first)?;
-    // Sleeps until the former holder has erased its clients' entries.
-    std::thread::sleep(std::time::Duration::from_secs(3));
+    cluster.eventually("no flow of the client on the former holder", flows, |it| *it == Some(0))?;
     for socket in &own_flows {
         cluster.wait_for("the former holder's own flow", |_| ask(socket).ok())?;
     }

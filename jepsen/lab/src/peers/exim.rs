@@ -2,6 +2,7 @@
 //! `HELO bad.example.com`.
 
 use std::fs;
+use std::io::{BufRead, BufReader, Write};
 use std::net::{Ipv4Addr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
@@ -23,7 +24,7 @@ pub struct Exim {
 }
 
 impl Exim {
-    /// Starts exim and waits until it accepts connections.
+    /// Starts exim and waits until it has answered a `HELO`. The first answer can take seconds.
     pub fn start(host: &Host) -> Result<Exim> {
         let directory = Scratch::new()?;
         let file = directory.join("exim.conf");
@@ -45,10 +46,7 @@ impl Exim {
             .arg(directory.join("pid"))
             .start(host)?;
         let exim = Exim { process, _directory: directory };
-        until("exim to accept connections", START_LIMIT, || {
-            let connect = || TcpStream::connect((Ipv4Addr::LOCALHOST, PORT)).is_ok();
-            host.enter(connect).is_ok_and(|connected| connected).then_some(())
-        })?;
+        until("exim to answer", START_LIMIT, || host.enter(greet).ok().flatten())?;
         Ok(exim)
     }
 
@@ -56,6 +54,15 @@ impl Exim {
     pub fn process(&self) -> &Process {
         &self.process
     }
+}
+
+fn greet() -> Option<()> {
+    let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, PORT)).ok()?;
+    stream.set_read_timeout(Some(START_LIMIT)).ok()?;
+    let mut lines = BufReader::new(&stream).lines().map_while(std::io::Result::ok);
+    lines.find(|line| line.starts_with("220 "))?;
+    (&stream).write_all(b"HELO lab.example.com\r\n").ok()?;
+    lines.next()?.starts_with("250 ").then_some(())
 }
 
 /// The text of exim.conf. DNS and ident lookups are off, so exim replies without a resolver.
