@@ -19,10 +19,10 @@ const HEAD: &str = "| event | system | method | idle | talking | downloading | w
     hang | the oldest lost, ms | longest stall, ms |\n\
     | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |";
 
-const BUSY_HEAD: &str = "| event | written entries | of those, in the next kernel | \
+const BUSY_HEAD: &str = "| event | system | written entries | of those, in the next kernel | \
     connections that live | longest stall, ms | outage of the VIP, ms | \
     longest pause for new clients, ms | their requests that failed | peak MiB of a daemon |\n\
-    | --- | --- | --- | --- | --- | --- | --- | --- | --- |";
+    | --- | --- | --- | --- | --- | --- | --- | --- | --- | --- |";
 
 /// With nftables, only a younger connection may be lost.
 const COPIED_WITHIN: Duration = Duration::from_millis(100);
@@ -36,7 +36,7 @@ const AFTER: Duration = Duration::from_secs(3);
 enum Part {
     /// Each method of nftables, beside HAProxy
     Nftables,
-    /// 10,000 connections and 1,000 new ones a second, without and with 200,000 more entries
+    /// 10,000 connections and 1,000 new ones a second, beside HAProxy, and with 200,000 more entries
     Busy,
     /// Each method of IPVS, beside keepalived
     Ipvs,
@@ -54,11 +54,10 @@ pub struct Options {
 /// The load of a busy site.
 #[derive(Clone, Copy)]
 struct Busy {
-    dataplane: &'static str,
-    /// The services of the real connections, and those of the written entries.
-    methods: [[Method; 2]; 2],
+    /// Those of the site's first two services.
     connections: usize,
     per_second: u64,
+    /// Those of its other two services.
     entries: [u32; 2],
 }
 
@@ -90,30 +89,19 @@ pub fn run(binary: &Path, options: &Options, print: impl Fn(&str)) -> Result<boo
             }
             Part::Busy => {
                 print(BUSY_HEAD);
-                let dataplane = "nftables";
-                let methods = [[SourceVip, Nat]; 2];
-                let busy = Busy {
-                    dataplane,
-                    methods,
-                    connections: 10_000,
-                    per_second: 1000,
-                    entries: [0; 2],
-                };
-                measure_busy(binary, busy, &print)?
-                    & measure_busy(binary, Busy { entries: [60_000, 140_000], ..busy }, &print)?
+                let layout = layout("nftables", &[SourceVip, Nat, SourceVip, Nat]);
+                let own = |busy| measure_busy(start(binary, layout.clone())?, busy, &print);
+                let busy = Busy { connections: 10_000, per_second: 1000, entries: [0; 2] };
+                let is_good = own(busy)? & own(Busy { entries: [60_000, 140_000], ..busy })?;
+                // It gets the same TCP connections, and no UDP flows.
+                measure_busy(Site::haproxy(layout)?, Busy { connections: 8000, ..busy }, &print)?;
+                is_good
             }
             Part::BusyIpvs => {
                 print(BUSY_HEAD);
-                let dataplane = "ipvs";
-                let methods = [[SourceVip, Direct], [Direct, Tunnel]];
-                let busy = Busy {
-                    dataplane,
-                    methods,
-                    connections: 40,
-                    per_second: 5,
-                    entries: [10_000; 2],
-                };
-                measure_busy(binary, busy, &print)?
+                let site = start(binary, layout("ipvs", &[SourceVip, Direct, Direct, Tunnel]))?;
+                let busy = Busy { connections: 40, per_second: 5, entries: [10_000; 2] };
+                measure_busy(site, busy, &print)?
             }
         };
         print("");
@@ -131,11 +119,15 @@ fn start(binary: &Path, layout: Layout) -> Result<Site> {
     Site::leasehold(&if inside() { Plan { profile: profile(), ..plan } } else { plan }, layout)
 }
 
+fn every_kind(site: &Site) -> fn(usize) -> Load {
+    if site.layout.has_udp { Load::with_udp } else { Load::mixed }
+}
+
 /// Each service has `count` connections, and gets more until the takeover.
 fn measure(mut site: Site, system: &str, count: usize, print: impl Fn(&str)) -> Result<bool> {
     let mut good = true;
     for event in Event::ALL {
-        let load = if site.layout.has_udp { Load::with_udp(count) } else { Load::mixed(count) };
+        let load = every_kind(&site)(count);
         let clients = site.open(|_| load.growing(if inside() { 2 } else { 50 }))?;
         wait_out(BEFORE)?;
         let failover = site.go_through(event, &clients)?;
@@ -171,9 +163,8 @@ fn share(Counts { opened, lived, .. }: Counts) -> String {
     if opened == 0 { "-".to_owned() } else { format!("{lived} of {opened}") }
 }
 
-fn measure_busy(binary: &Path, busy: Busy, print: impl Fn(&str)) -> Result<bool> {
+fn measure_busy(mut site: Site, busy: Busy, print: impl Fn(&str)) -> Result<bool> {
     const WRITTEN: [usize; 2] = [2, 3];
-    let mut site = start(binary, layout(busy.dataplane, busy.methods.as_flattened()))?;
     load::add_client_addresses(&site.cluster.client)?;
     site.settle()?;
     WRITTEN
@@ -188,7 +179,8 @@ fn measure_busy(binary: &Path, busy: Busy, print: impl Fn(&str)) -> Result<bool>
     let mut good = true;
     for event in Event::ALL {
         let each = |nth| if WRITTEN.contains(&nth) { 0 } else { busy.connections / 2 };
-        let clients = site.open(|nth| Load::with_udp(each(nth)))?;
+        let load = every_kind(&site);
+        let clients = site.open(|nth| load(each(nth)))?;
         let client = site.cluster.lan.port(&site.cluster.client)?.v4.expect("the network has IPv4");
         for node in site.cluster.nodes() {
             node.host.ip(&format!("route replace default via {client}"))?;
@@ -203,29 +195,42 @@ fn measure_busy(binary: &Path, busy: Busy, print: impl Fn(&str)) -> Result<bool>
         let tally = requests.finish()?;
         let all = site.exchange(Duration::ZERO, &clients)?;
         let lived: usize = all.iter().map(|fates| fates.total().lived).sum();
-        for (service, fates) in all.iter().enumerate().filter(|(_, it)| it.oldest_lost_ns.is_some())
-        {
-            let port = fates.oldest_lost_port;
-            let entries = format!("conntrack -L 2>/dev/null | grep 'port={port} ' || true");
-            let entries = site.holder_host().run("sh", &["-c", &entries])?;
-            print(&format!("lost in service {service}: {fates:?}\n{entries}"));
-        }
         let stall_ns = all.iter().map(|fates| fates.stall_ns).max().unwrap_or(0);
         let kept = count(&site)?;
         let requests = tally.total();
-        let peaks = (0..2).filter_map(|nth| peak_mib(site.cluster.daemon(nth).ok()?.pid()).ok());
         good &= lived == busy.connections && kept == entries;
         let [stall, outage, pause] =
             [stall_ns, failover.outage_ns, tally.pause_ns].map(|it| it / 1_000_000);
+        let (system, stall, peak) = if site.is_leasehold() {
+            describe_lost(&site, &all, &print)?;
+            ("Leasehold", stall.to_string(), format!("{:.0}", peak_of_directors(&site)))
+        } else {
+            ("HAProxy", "-".to_owned(), "-".to_owned())
+        };
         print(&format!(
-            "| {} | {} | {kept} | {lived} of {} | {stall} | {outage} | {pause} | {} of {} | {:.0} |",
+            "| {} | {system} | {entries} | {kept} | {lived} of {} | {stall} | {outage} | {pause} | \
+             {} of {} | {peak} |",
             event.name(),
-            entries,
             busy.connections,
             requests.failed,
             requests.requests,
-            peaks.fold(0.0, f64::max)
         ));
     }
     Ok(good)
+}
+
+/// Prints each service's oldest lost connection, with the holder's entries that have its port.
+fn describe_lost(site: &Site, all: &[Fates], print: impl Fn(&str)) -> Result<()> {
+    for (service, fates) in all.iter().enumerate().filter(|(_, it)| it.oldest_lost_ns.is_some()) {
+        let port = fates.oldest_lost_port;
+        let entries = format!("conntrack -L 2>/dev/null | grep 'port={port} ' || true");
+        let entries = site.holder_host().run("sh", &["-c", &entries])?;
+        print(&format!("lost in service {service}: {fates:?}\n{entries}"));
+    }
+    Ok(())
+}
+
+fn peak_of_directors(site: &Site) -> f64 {
+    let peaks = (0..2).filter_map(|nth| peak_mib(site.cluster.daemon(nth).ok()?.pid()).ok());
+    peaks.fold(0.0, f64::max)
 }
