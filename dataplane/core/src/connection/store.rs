@@ -42,6 +42,8 @@ pub enum Origin {
     Event,
     /// Another holder, or this one under an earlier lease.
     Copy,
+    /// An event of an entry that was written for a copy.
+    Written,
     /// Its entry may be from a time when nobody listened, and then it makes no events.
     Scan,
 }

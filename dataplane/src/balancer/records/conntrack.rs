@@ -53,6 +53,7 @@ impl Entries {
     pub(super) fn write(
         &self,
         records: &[Record],
+        are_late: bool,
         is_ipvs: bool,
     ) -> io::Result<Vec<(Record, io::Error)>> {
         let timeouts = Timeouts::read()?;
@@ -67,7 +68,9 @@ impl Entries {
         let blocked = Vec::from_iter(blocked.map(|(record, _)| record));
         let clear = |record: &Record, bytes: &mut Vec<u8>| {
             delete(record, [record.client, record.vip], bytes);
-            delete(record, [record.real, record.source], bytes);
+            if !are_late {
+                delete(record, [record.real, record.source], bytes);
+            }
         };
         refused.extend(self.request_each(&blocked, clear, create)?);
         Ok(refused)

@@ -2,7 +2,8 @@
 
 use std::io;
 
-use leasehold_dataplane_core::connection::{Backend, Record, Scope};
+use leasehold_dataplane_core::connection::{Backend, Record, Scope, State};
+use leasehold_ipvs::Synced;
 
 use super::conntrack::Entries;
 use super::ipvs::{self, Backup};
@@ -19,12 +20,14 @@ pub struct Writer {
 
 impl Writer {
     /// Writes a slice of records, after their services. Returns those that conntrack has refused.
+    /// Unless they `are_late`, they displace the entries that have their source ports.
     ///
     /// # Errors
     /// If the kernel can't be reached. Any of the records may be missing then.
     pub fn write(
         &mut self,
         records: &[Record],
+        are_late: bool,
         scope: &Scope,
     ) -> io::Result<Vec<(Record, io::Error)>> {
         // Conntrack's entry comes first. Without it, a packet that IPVS knows would get a new source.
@@ -33,9 +36,11 @@ impl Writer {
         let tracked = Vec::from_iter(records.iter().filter(is_tracked).copied());
         let refused = match tracked.is_empty() {
             true => Vec::new(),
-            false => {
-                opened(&mut self.conntrack, Entries::open)?.write(&tracked, scope.is_ipvs())?
-            }
+            false => opened(&mut self.conntrack, Entries::open)?.write(
+                &tracked,
+                are_late,
+                scope.is_ipvs(),
+            )?,
         };
         match &scope.backend {
             Backend::Nftables(tags) => {
@@ -51,7 +56,7 @@ impl Writer {
                 let wanted =
                     records.iter().filter(|record| refused.iter().all(|(it, _)| it != *record));
                 let entries = wanted.filter_map(|record| ipvs::entry(record, scope, timeouts));
-                opened(&mut self.backup, Backup::start)?.write(entries)?;
+                self.write_to_ipvs(entries)?;
             }
         }
         Ok(refused)
@@ -62,14 +67,22 @@ impl Writer {
     /// # Errors
     /// If the kernel refuses.
     pub fn erase(&mut self, records: &[Record], scope: &Scope) -> io::Result<()> {
-        if scope.is_ipvs() {
-            // IPVS deletes conntrack's entry with its own.
-            return opened(&mut self.backup, Backup::start)?
-                .write(records.iter().map(ipvs::expiring));
+        // IPVS deletes conntrack's entry with its own. That of a closed connection can stay in IPVS.
+        let (in_ipvs, mut in_conntrack): (Vec<Record>, Vec<Record>) =
+            records.iter().partition(|it| scope.is_ipvs() && it.state != State::Closed);
+        if !in_ipvs.is_empty() {
+            self.write_to_ipvs(in_ipvs.iter().map(ipvs::expiring))?;
         }
-        let connections =
-            Vec::from_iter(records.iter().filter(|it| !it.kind.is_template()).copied());
-        opened(&mut self.conntrack, Entries::open)?.erase(&connections)
+        in_conntrack.retain(|it| !it.kind.is_template());
+        if !in_conntrack.is_empty() {
+            opened(&mut self.conntrack, Entries::open)?.erase(&in_conntrack)?;
+        }
+        Ok(())
+    }
+
+    /// After an error the daemon starts anew, since unread messages would fail every later call.
+    fn write_to_ipvs(&mut self, entries: impl Iterator<Item = Synced>) -> io::Result<()> {
+        opened(&mut self.backup, Backup::start)?.write(entries).inspect_err(|_| self.rest())
     }
 
     /// Call this when nothing more is to be written or erased for now.

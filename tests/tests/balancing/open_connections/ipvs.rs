@@ -41,6 +41,11 @@ fn they_live_with_source_nat_and_over_ipv6() -> Result<()> {
 }
 
 #[test]
+fn a_closed_copy_leaves_no_entry() -> Result<()> {
+    with_ipvs_and_nftables(|| erases_closed_copies("ipvs"))
+}
+
+#[test]
 fn a_busy_site_keeps_its_connections() -> Result<()> {
     with_ipvs_and_nftables(|| keeps_written_entries(Layout::new("ipvs", &[Nat, Direct]), 10_000))
 }

@@ -85,6 +85,25 @@ fn a_planned_move_loses_not_even_the_newest() -> Result<()> {
     Ok(())
 }
 
+/// Such an entry accepts any segment, and would stay for 10 s after a reset.
+fn erases_closed_copies(dataplane: &str) -> Result<()> {
+    let mut site = start(Layout::new(dataplane, &[SourceVip]))?;
+    let clients = site.open(|_| Load::idle(COUNT))?;
+    site.go_through(Event::Drain, &clients)?;
+    let vip = site.layout.vip().to_string();
+    let holder = site.holder_host();
+    let entries = || holder.run("conntrack", &["-L", "-d", &vip]).ok().map(|it| it.lines().count());
+    site.cluster.eventually("the written entries", entries, |count| *count == Some(COUNT))?;
+    holder.sysctl("net.netfilter.nf_conntrack_tcp_timeout_close", "600")?;
+    drop(clients);
+    site.cluster.eventually("no entry", entries, |count| *count == Some(0)).map(drop)
+}
+
+#[test]
+fn a_closed_copy_leaves_no_entry() -> Result<()> {
+    erases_closed_copies("nftables")
+}
+
 /// The last service of `layout` gets the `entries`.
 fn keeps_written_entries(layout: Layout, entries: u32) -> Result<()> {
     let filled = layout.services.len() - 1;

@@ -20,15 +20,27 @@ impl Copies {
         });
         let Some((record, key, group, template)) = admitted else { return };
         let known = self.store.get(group, record.id());
+        let is_written = record.state != State::Opening
+            && known.is_some_and(|it| matches!(it.origin, Origin::Copy | Origin::Written));
         match record.state {
             State::Lost => return self.handle_deleted(group, &record, known, now),
-            State::Closed => self.scans.handle_closed(record.id()),
+            State::Closed => {
+                self.scans.handle_closed(record.id());
+                // A written entry accepts any sequence number. At a later takeover, it would capture
+                // the packets of a connection that has got its port meanwhile.
+                if is_written && source == Source::Conntrack {
+                    self.erase_soon(group, &record, now);
+                }
+            }
+            // Two processors can tell of the first FIN and of the end in the wrong order.
+            State::HalfClosed if known.is_none() && source == Source::Conntrack => return,
             State::Opening | State::Established if record.kind == Kind::Tcp => {
                 *self.replies.entry(key).or_default() += 1;
             }
             State::Opening | State::Established | State::HalfClosed | State::MaybeClosed => {}
         }
-        self.learn(group, &record, known, Origin::Event, now);
+        let origin = if is_written { Origin::Written } else { Origin::Event };
+        self.learn(group, &record, known, origin, now);
         if let Some(template) = template {
             self.learn(group, &template, self.store.get(group, template.id()), Origin::Event, now);
         }

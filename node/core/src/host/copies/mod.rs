@@ -36,6 +36,7 @@ use sending::Standby;
 use upkeep::Upkeep;
 
 pub use receiving::Answer;
+pub use restoring::{Hold, Writes};
 pub use sending::{Outcome, Part};
 
 /// The most connections, flows and templates that a holder learns, with the copies that it has.
@@ -64,6 +65,8 @@ pub struct Copies {
     snapshots: u64,
     scans: Scans,
     upkeep: Upkeep,
+    /// The groups in the last hold, and whether each admits new clients.
+    held_back: BTreeMap<GroupId, bool>,
     /// When a connection last found no room.
     full_at: Option<BootNanos>,
     /// How often each service's real servers have answered.
@@ -100,6 +103,7 @@ impl Copies {
             snapshots: 0,
             scans: Scans::default(),
             upkeep: Upkeep::default(),
+            held_back: BTreeMap::new(),
             full_at: None,
             replies: BTreeMap::new(),
             told: Vec::new(),

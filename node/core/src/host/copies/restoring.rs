@@ -1,5 +1,6 @@
 //! Writes a new holder's records into its kernel, a slice at a time.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_dataplane_core::connection::{
@@ -21,6 +22,21 @@ const HOLD_AFTER: Duration = Duration::from_millis(10);
 /// The bulk of a large table waits until the VIP can be bound, so that `nft` has the processors. It does
 /// not wait longer than this, since the hold may fail.
 const BULK_AFTER: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Default)]
+pub struct Writes {
+    pub records: Vec<Record>,
+    /// No hold has kept their source ports free. So an entry that has such a port is a newer one.
+    pub are_late: bool,
+}
+
+#[derive(Debug, Default)]
+pub struct Hold {
+    /// The targets whose unknown packets must be dropped.
+    pub targets: Vec<Held>,
+    /// No further VIP may be bound before this hold is loaded.
+    pub drops_more: bool,
+}
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Restore {
@@ -94,11 +110,11 @@ impl Copies {
     }
 
     /// The next records to write. Write them, and handle the waiting events, before any other call.
-    pub fn take_writes(&mut self, now: BootNanos) -> Vec<Record> {
+    pub fn take_writes(&mut self, now: BootNanos) -> Writes {
         let restores = self.served().filter_map(|(group, held)| Some((group, held.restore?)));
         let restores = restores.filter(|(_, restore)| restore.is_due(now));
         let Some((group, restore)) = restores.min_by_key(|(_, it)| it.stage as u8) else {
-            return Vec::new();
+            return Writes::default();
         };
         let mut due = Vec::new();
         let mut last = None;
@@ -149,7 +165,7 @@ impl Copies {
             }
             fate == Fate::Write
         });
-        due
+        Writes { records: due, are_late: restore.stage == Stage::Done }
     }
 
     /// Takes what a standby knows beyond this holder. The idle connections among these are still in time.
@@ -188,32 +204,31 @@ impl Copies {
         }
     }
 
-    /// Identifies the [hold](Self::hold) that is needed: how many groups admit no new clients yet, and
-    /// how many do.
-    #[must_use]
-    pub fn hold_size(&self, now: BootNanos) -> [usize; 2] {
-        let slow =
-            || self.served().filter_map(|(_, held)| held.restore.filter(|it| it.is_slow(now)));
-        [Stage::Urgent, Stage::Rest].map(|stage| slow().filter(|it| it.stage == stage).count())
-    }
-
-    /// The targets whose unknown packets must be dropped.
-    #[must_use]
-    pub fn hold(&self, now: BootNanos) -> Vec<Held> {
-        let mut all = Vec::new();
-        for (group, held) in self.served() {
-            let Some(Restore { stage, .. }) = held.restore.filter(|it| it.is_slow(now)) else {
-                continue;
-            };
-            let held = self.store.loads(group).map(|(target, _)| Held {
-                target,
-                admits_clients: stage == Stage::Rest || !self.may_be_disturbed(&target),
-            });
-            if matches!(stage, Stage::Urgent | Stage::Rest) {
-                all.extend(held);
+    /// The hold, if it has changed.
+    pub fn take_hold(&mut self, now: BootNanos) -> Option<Hold> {
+        let admits_clients = |restore: Restore| match restore.stage {
+            Stage::Urgent | Stage::Rest => {
+                restore.is_slow(now).then_some(restore.stage == Stage::Rest)
             }
+            Stage::Templates | Stage::Done => None,
+        };
+        let groups =
+            self.served().filter_map(|(group, held)| Some((group, admits_clients(held.restore?)?)));
+        let groups = BTreeMap::from_iter(groups);
+        if groups == self.held_back {
+            return None;
         }
-        all
+        let before = std::mem::replace(&mut self.held_back, groups);
+        let mut hold = Hold::default();
+        for (&group, &admits_clients) in &self.held_back {
+            hold.drops_more |=
+                before.get(&group).is_none_or(|&admitted| admitted && !admits_clients);
+            hold.targets.extend(self.store.loads(group).map(|(target, _)| Held {
+                target,
+                admits_clients: admits_clients || !self.may_be_disturbed(&target),
+            }));
+        }
+        Some(hold)
     }
 
     fn may_be_disturbed(&self, target: &Target) -> bool {
@@ -223,9 +238,12 @@ impl Copies {
             || place.is_some_and(|it| it.service.settings.persistence.is_some())
     }
 
-    /// Whether each group that is being written has its part in the [hold](Self::hold).
+    /// Whether each group that is being written has its part in the [last hold](Self::take_hold).
     #[must_use]
-    pub fn holds_all(&self, now: BootNanos) -> bool {
-        self.served().filter_map(|(_, held)| held.restore).all(|it| it.is_slow(now))
+    pub fn holds_all(&self) -> bool {
+        let needs_hold = |it: Restore| matches!(it.stage, Stage::Urgent | Stage::Rest);
+        self.served()
+            .filter(|(_, held)| held.restore.is_some_and(needs_hold))
+            .all(|(group, _)| self.held_back.contains_key(&group))
     }
 }

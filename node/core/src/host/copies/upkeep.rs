@@ -65,7 +65,12 @@ impl Upkeep {
 }
 
 impl Copies {
-    /// The next records whose entries must be deleted from the kernel.
+    #[must_use]
+    pub fn is_erasure_due(&self, now: BootNanos) -> bool {
+        self.upkeep.next_erasure().is_some_and(|due| due <= now)
+    }
+
+    /// The next records whose entries must be deleted from the kernel. Handle the waiting events first.
     pub fn take_erasures(&mut self, now: BootNanos) -> Vec<Record> {
         let due = self.upkeep.erasures.iter_mut().find(|(_, erasure)| erasure.due <= now);
         let Some((&group, Erasure { records, done, due })) = due else { return Vec::new() };
@@ -89,9 +94,12 @@ impl Copies {
 
     /// Otherwise the entries of connections that close elsewhere would stay for days.
     pub(super) fn erase_later(&mut self, group: GroupId, now: BootNanos) {
+        let due = now.after(ERASED_AFTER);
+        // An earlier erasure would take these entries with it too soon.
+        self.upkeep.erasures.entry(group).and_modify(|erasure| erasure.due = due);
         let all = self.store.after(group, None).map(|stored| stored.record);
         for record in all.filter(|it| it.state != State::Lost) {
-            self.upkeep.erase_unless_own(&self.scope, group, &record, now.after(ERASED_AFTER));
+            self.upkeep.erase_unless_own(&self.scope, group, &record, due);
         }
     }
 
@@ -168,7 +176,7 @@ impl Copies {
                 // It may have closed in the former holder's last moment, and would hold up a drain.
                 Some(place) if stored.origin == Origin::Copy && place.is_quiescent(record) => {
                     self.tell(record);
-                    self.put(group, record, Origin::Event, now);
+                    self.put(group, record, Origin::Written, now);
                 }
                 Some(_) => {}
             }

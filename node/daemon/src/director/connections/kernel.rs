@@ -10,7 +10,7 @@ use leasehold_dataplane::connection::{Record, Scope, hold_table};
 use leasehold_dataplane::connections::read_records;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_model::{BootNanos, Problem};
-use leasehold_node_core::host::copies::Copies;
+use leasehold_node_core::host::copies::{Copies, Hold, Writes};
 use tokio::sync::{mpsc, watch};
 
 use crate::support::wake;
@@ -37,10 +37,9 @@ pub(super) struct Kernel {
     writer: Writer,
     scan: Option<mpsc::Receiver<Scanned>>,
     pub(super) hold: HoldTable,
-    hold_size: [usize; 2],
     loaded_hold: watch::Receiver<u64>,
     /// The first hold that covers all groups which are being written.
-    awaited_hold: Option<u64>,
+    awaited_hold: u64,
     /// Of the running takeover: its start, and the records that were written and refused.
     takeover: Option<(BootNanos, usize, usize)>,
 }
@@ -56,8 +55,7 @@ impl Kernel {
             scan: None,
             loaded_hold: hold.loaded(),
             hold,
-            hold_size: [0; 2],
-            awaited_hold: None,
+            awaited_hold: 0,
             takeover: None,
         }
     }
@@ -143,11 +141,11 @@ impl Kernel {
 
     fn write(&mut self, copies: &mut Copies) {
         let (_, written, refused) = self.takeover.get_or_insert((boot_now(), 0, 0));
-        let records = copies.take_writes(boot_now());
+        let Writes { records, are_late } = copies.take_writes(boot_now());
         if records.is_empty() {
             return;
         }
-        let (unwritten, why) = match self.writer.write(&records, copies.scope()) {
+        let (unwritten, why) = match self.writer.write(&records, are_late, copies.scope()) {
             Ok(refusals) => {
                 let unwritten = Vec::from_iter(refusals.iter().map(|(record, _)| *record));
                 (unwritten, refusals.into_iter().next().map(|(_, why)| why))
@@ -170,38 +168,34 @@ impl Kernel {
     }
 
     fn erase(&mut self, copies: &mut Copies) {
-        let records = copies.take_erasures(boot_now());
-        if !records.is_empty()
-            && !copies.scope().is_obstructed
-            && let Err(error) = self.writer.erase(&records, copies.scope())
-        {
-            tracing::debug!(%error, "cannot erase the entries of connections");
-        }
-        if !records.is_empty() {
-            // No wait comes between two slices.
+        if copies.is_erasure_due(boot_now()) {
             self.read(copies);
+            let records = copies.take_erasures(boot_now());
+            if !records.is_empty()
+                && !copies.scope().is_obstructed
+                && let Err(error) = self.writer.erase(&records, copies.scope())
+            {
+                tracing::debug!(%error, "cannot erase the entries of connections");
+            }
         }
         if copies.poll_timeout(boot_now()).is_none_or(|due| due > boot_now().after(RESTS_FOR)) {
             self.writer.rest();
         }
     }
 
-    fn update_hold(&mut self, copies: &Copies) {
-        let now = boot_now();
-        let size = copies.hold_size(now);
-        let holds_all = copies.is_restoring() && copies.holds_all(now);
-        let has_changed = std::mem::replace(&mut self.hold_size, size) != size;
-        if has_changed || (holds_all && self.awaited_hold.is_none()) {
-            let number = self.hold.put(hold_table(&copies.hold(now), copies.scope().is_ipvs()));
-            self.awaited_hold.get_or_insert(number);
+    fn update_hold(&mut self, copies: &mut Copies) {
+        if let Some(Hold { targets, drops_more }) = copies.take_hold(boot_now()) {
+            let number = self.hold.put(hold_table(&targets, copies.scope().is_ipvs()));
+            if drops_more {
+                self.awaited_hold = number;
+            }
         }
-        self.awaited_hold.take_if(|_| !holds_all);
     }
 
     /// Whether no packet of a copied connection would be refused now.
     pub(super) fn is_ready(&self, copies: &Copies) -> bool {
         !copies.is_restoring()
-            || self.awaited_hold.is_some_and(|it| it <= *self.loaded_hold.borrow())
+            || (copies.holds_all() && self.awaited_hold <= *self.loaded_hold.borrow())
     }
 }
 

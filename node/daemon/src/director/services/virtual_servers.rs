@@ -10,7 +10,7 @@ use leasehold_dataplane::balancer::expiry;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::host::ipvs_module;
 use leasehold_dataplane::service::{
-    self, BarredInstances, Drains, Fallback, Health, Key, Table, Takeovers,
+    self, BarredInstances, Drains, Fallback, Health, Key, Service, Table, Takeovers,
 };
 use leasehold_dataplane::{
     Balancer, BalancerError, DesiredServices, Failures, IpvsSysctl, Owned, PassResult,
@@ -316,15 +316,18 @@ impl VirtualServers {
     }
 
     /// With nftables, a standby has its services already. So their connections are written while `nft`
-    /// leads packets to them.
+    /// leads packets to them. Persistence waits, since `nft` may have to replace its sets.
     pub(crate) fn begin_restoring(&mut self, desired: &Desired, before: &Desired) {
         let opened = desired.open.since(&before.open).filter(|(.., plan)| plan.is_some());
         let mut opened = BTreeSet::from_iter(opened.map(|(group, ..)| *group));
         opened.retain(|group| self.balanced_groups.contains(&desired.state, *group));
+        let is_persistent =
+            |it: &Service| opened.contains(&it.group) && it.settings.persistence.is_some();
         if !opened.is_empty()
             && self.is_nftables()
             && Arc::ptr_eq(&desired.state.config, &before.state.config)
             && opened.is_subset(&self.table.values().map(|service| service.group).collect())
+            && !self.table.values().any(is_persistent)
         {
             let balancer = self.balancer.as_ref().map(|(_, it)| it);
             self.connections.publish(desired, false, &self.table, balancer);

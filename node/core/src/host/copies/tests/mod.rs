@@ -56,7 +56,7 @@ impl Director {
 
     /// Does a slice of the work in the kernel.
     fn work(&mut self, now: BootNanos) {
-        for record in self.copies.take_writes(now) {
+        for record in self.copies.take_writes(now).records {
             self.kernel.insert(record.id(), record);
         }
         for record in self.copies.take_erasures(now) {

@@ -52,7 +52,7 @@ fn new_clients_are_admitted_only_once_the_spare_ports_are_written() {
     let later = site.now;
     let next = &mut site.directors[1];
     let spare = next.records().iter().filter(|it| SPARE_PORTS.contains(&it.source.port())).count();
-    while !next.copies.hold(later)[0].admits_clients {
+    while !next.copies.take_hold(later).is_some_and(|hold| hold.targets[0].admits_clients) {
         next.work(later);
     }
     next.work(later);
@@ -64,10 +64,59 @@ fn new_clients_are_admitted_only_once_the_spare_ports_are_written() {
     next.work(later);
     assert!(next.kernel.len() > spare);
     site.run(200);
-    assert_eq!(
-        (site.directors[1].kernel.len(), site.directors[1].copies.hold(later)),
-        (3000, vec![])
-    );
+    assert_eq!(site.directors[1].kernel.len(), 3000);
+    assert_eq!(site.directors[1].copies.take_hold(site.now).unwrap().targets, []);
+}
+
+#[test]
+fn a_further_group_waits_for_a_hold_of_its_own() {
+    let mut site = with_connections(3000);
+    site.grant(1);
+    let copies = &mut site.directors[1].copies;
+    let drops_more = |copies: &mut Copies| copies.take_hold(site.now).map(|hold| hold.drops_more);
+    assert!(!copies.holds_all());
+    assert_eq!([drops_more(copies), drops_more(copies)], [Some(true), None]);
+    while !copies.take_writes(site.now).records.is_empty() {}
+    assert_eq!((drops_more(copies), copies.holds_all()), (Some(false), true));
+
+    let further = GroupId(2);
+    copies.open.insert(further, Epoch(1));
+    copies.take_over(further, Epoch(1), true, site.now);
+    assert!(!copies.holds_all());
+    assert_eq!((drops_more(copies), copies.holds_all()), (Some(true), true));
+}
+
+#[test]
+fn a_written_entry_is_erased_soon_after_its_connection_has_closed() {
+    let mut site = with_connections(2);
+    site.grant(1);
+    site.run(100);
+    site.event(connection(1).with_state(RecordState::HalfClosed));
+    site.event(connection(2));
+    let closed = [0, 1, 2].map(|nth| connection(nth).with_state(RecordState::Closed));
+    closed.iter().for_each(|record| site.event(*record));
+    let later = site.now.after(Duration::from_secs(2));
+    assert_eq!(site.directors[1].copies.take_erasures(later), closed[..2]);
+}
+
+#[test]
+fn a_closed_connection_does_not_hasten_a_former_holders_erasures() {
+    let mut site = with_connections(2);
+    site.grant(1);
+    site.run(100);
+    site.event(connection(0).with_state(RecordState::Closed));
+    site.run(1900);
+    site.grant(0);
+    site.run(1900);
+    assert_eq!(site.directors[1].kernel.len(), 1);
+}
+
+#[test]
+fn a_fin_that_is_told_of_after_the_end_brings_no_record_back() {
+    let mut site = with_connections(1);
+    site.event(connection(0).with_state(RecordState::Closed));
+    site.event(connection(0).with_state(RecordState::HalfClosed));
+    assert_eq!(site.directors[0].records(), []);
 }
 
 #[test]
@@ -257,7 +306,8 @@ fn what_a_standby_returns_leaves_the_other_entries_alone() {
     site.run(100);
     let holder = &mut site.directors[1].copies;
     holder.take_rest(GROUP, &[connection(0), connection(1)], site.now);
-    let written = Vec::from_iter((0..9).flat_map(|_| holder.take_writes(site.now)));
+    let late = (0..9).map(|_| holder.take_writes(site.now)).filter(|writes| writes.are_late);
+    let written = Vec::from_iter(late.flat_map(|writes| writes.records));
     assert_eq!((written, holder.is_restoring()), (vec![connection(1)], false));
 }
 
