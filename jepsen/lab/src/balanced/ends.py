@@ -3,7 +3,7 @@
 A client's first byte is its kind, and the server answers every byte. A server sends only frames, which
 it numbers. So a client finds any byte that is wrong, missing or meant for another.
 """
-import collections, contextlib, random, resource, select, signal, socket, struct, sys, threading, time
+import collections, contextlib, functools, random, resource, select, signal, socket, struct, sys, threading, time
 
 WAITS, DOWNLOADS, IDLE, TALKS, UDP, PROBE = b"w", b"d", b"i", b"t", b"u", b"?"
 ANSWER, REPLY, PIECE = b"a", b"r", b"."
@@ -97,16 +97,24 @@ def serve(name, port):
                 ends.pop(number).end.close()
 
 
+@functools.cache
+def route_to(address):
+    """Returns the family and the source address. Other clients use our ports on other addresses."""
+    with socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET, socket.SOCK_DGRAM) as end:
+        end.connect((address, 9))
+        return end.family, end.getsockname()[0]
+
+
 class Client:
     # The longest that an answer or a piece has taken, among those that began within `timed`.
     stall_ns, timed = 0, range(0)
 
     def __init__(self, address, port, own_port, kind):
-        family = socket.AF_INET6 if ":" in address else socket.AF_INET
+        family, own_address = route_to(address)
         self.end = socket.socket(family, socket.SOCK_DGRAM if kind == UDP else socket.SOCK_STREAM)
         self.end.setsockopt(*RESET_ON_CLOSE)
         self.end.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        self.end.bind(("", own_port))
+        self.end.bind((own_address, own_port))
         self.own_port = own_port
         self.end.connect((address, port))
         self.end.send(kind)

@@ -92,7 +92,8 @@ fn erases_closed_copies(dataplane: &str) -> Result<()> {
     site.go_through(Event::Drain, &clients)?;
     let vip = site.layout.vip().to_string();
     let holder = site.holder_host();
-    let entries = || holder.run("conntrack", &["-L", "-d", &vip]).ok().map(|it| it.lines().count());
+    let listed = || holder.run("conntrack", &["-L", "-p", "tcp", "-d", &vip]).ok();
+    let entries = || listed().map(|all| all.lines().count());
     site.cluster.eventually("the written entries", entries, |count| *count == Some(COUNT))?;
     holder.sysctl("net.netfilter.nf_conntrack_tcp_timeout_close", "600")?;
     drop(clients);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_dataplane_core::connection::{
-    Fate, Held, Id, Kind, Origin, Record, SPARE_PORTS, State, Target,
+    Fate, Held, Id, Kind, Origin, Record, SPARE_PORTS, State, Stored, Target,
 };
 use leasehold_model::{BootNanos, GroupId};
 
@@ -22,6 +22,9 @@ const HOLD_AFTER: Duration = Duration::from_millis(10);
 /// The bulk of a large table waits until the VIP can be bound, so that `nft` has the processors. It does
 /// not wait longer than this, since the hold may fail.
 const BULK_AFTER: Duration = Duration::from_millis(100);
+
+/// A record that has changed this shortly before a takeover is probably that of a running request.
+const NEW_FOR: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
 pub struct Writes {
@@ -44,7 +47,7 @@ pub(super) struct Restore {
     last: Option<Id>,
     /// From when the hold is needed.
     holds_at: BootNanos,
-    /// From when [`Stage::Rest`] is written.
+    /// From when the [bulk](Stage::is_bulk) is written.
     bulk_at: BootNanos,
 }
 
@@ -52,11 +55,23 @@ pub(super) struct Restore {
 enum Stage {
     /// What a new client could disturb: templates, UDP flows, and connections with a spare port.
     Urgent,
+    Newest,
     Rest,
     /// After a reload of the firewall, which leaves conntrack's entries.
     Templates,
     /// The late records, and the events that the last slice has caused.
     Done,
+}
+
+impl Stage {
+    /// Whether it is written behind the hold, while new clients are served.
+    fn is_bulk(self) -> bool {
+        matches!(self, Self::Newest | Self::Rest)
+    }
+
+    fn needs_hold(self) -> bool {
+        self == Self::Urgent || self.is_bulk()
+    }
 }
 
 impl Restore {
@@ -72,7 +87,7 @@ impl Restore {
     }
 
     fn is_due(&self, now: BootNanos) -> bool {
-        self.stage != Stage::Rest || now >= self.bulk_at
+        !self.stage.is_bulk() || now >= self.bulk_at
     }
 
     fn is_slow(&self, now: BootNanos) -> bool {
@@ -80,9 +95,15 @@ impl Restore {
     }
 }
 
-fn is_urgent(record: &Record) -> bool {
-    record.kind != Kind::Tcp
-        || (record.has_source_nat() && SPARE_PORTS.contains(&record.source.port()))
+fn stage_of(Stored { record, seen, .. }: &Stored, taken_at: BootNanos) -> Stage {
+    let has_spare_port = record.has_source_nat() && SPARE_PORTS.contains(&record.source.port());
+    if record.kind != Kind::Tcp || has_spare_port {
+        Stage::Urgent
+    } else if taken_at.since(*seen) < NEW_FOR {
+        Stage::Newest
+    } else {
+        Stage::Rest
+    }
 }
 
 impl Copies {
@@ -118,11 +139,13 @@ impl Copies {
         };
         let mut due = Vec::new();
         let mut last = None;
+        let taken_at = self.held[&group].since;
         for stored in self.store.after(group, restore.last).take(LOOKED_AT) {
             let record = stored.record;
             let is_due = match restore.stage {
-                Stage::Urgent => stored.origin == Origin::Copy && is_urgent(&record),
-                Stage::Rest => stored.origin == Origin::Copy && !is_urgent(&record),
+                Stage::Urgent | Stage::Newest | Stage::Rest => {
+                    stored.origin == Origin::Copy && stage_of(&stored, taken_at) == restore.stage
+                }
                 Stage::Templates => record.kind.is_template(),
                 Stage::Done => break,
             };
@@ -143,7 +166,8 @@ impl Copies {
         }
         let stage = match (restore.stage, last) {
             (stage, Some(_)) => Some(stage),
-            (Stage::Urgent, None) => Some(Stage::Rest),
+            (Stage::Urgent, None) => Some(Stage::Newest),
+            (Stage::Newest, None) => Some(Stage::Rest),
             (Stage::Rest | Stage::Templates, None) => Some(Stage::Done),
             (Stage::Done, None) => None,
         };
@@ -206,15 +230,8 @@ impl Copies {
 
     /// The hold, if it has changed.
     pub fn take_hold(&mut self, now: BootNanos) -> Option<Hold> {
-        let admits_clients = |restore: Restore| match restore.stage {
-            Stage::Urgent | Stage::Rest => {
-                restore.is_slow(now).then_some(restore.stage == Stage::Rest)
-            }
-            Stage::Templates | Stage::Done => None,
-        };
-        let groups =
-            self.served().filter_map(|(group, held)| Some((group, admits_clients(held.restore?)?)));
-        let groups = BTreeMap::from_iter(groups);
+        let slow = self.needing_hold().filter(|(_, restore)| restore.is_slow(now));
+        let groups = BTreeMap::from_iter(slow.map(|(group, it)| (group, it.stage.is_bulk())));
         if groups == self.held_back {
             return None;
         }
@@ -241,9 +258,11 @@ impl Copies {
     /// Whether each group that is being written has its part in the [last hold](Self::take_hold).
     #[must_use]
     pub fn holds_all(&self) -> bool {
-        let needs_hold = |it: Restore| matches!(it.stage, Stage::Urgent | Stage::Rest);
-        self.served()
-            .filter(|(_, held)| held.restore.is_some_and(needs_hold))
-            .all(|(group, _)| self.held_back.contains_key(&group))
+        self.needing_hold().all(|(group, _)| self.held_back.contains_key(&group))
+    }
+
+    fn needing_hold(&self) -> impl Iterator<Item = (GroupId, Restore)> {
+        let restores = self.served().filter_map(|(group, held)| Some((group, held.restore?)));
+        restores.filter(|(_, restore)| restore.stage.needs_hold())
     }
 }

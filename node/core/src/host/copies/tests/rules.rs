@@ -69,6 +69,19 @@ fn new_clients_are_admitted_only_once_the_spare_ports_are_written() {
 }
 
 #[test]
+fn a_running_request_is_written_before_the_older_connections() {
+    let mut site = Site::new();
+    let [old, new] = [1000, 2000].map(connection);
+    site.event(old);
+    site.run(6000);
+    site.event(new);
+    site.run(20);
+    site.grant(1);
+    let writes = (0..9).flat_map(|_| site.directors[1].copies.take_writes(site.now).records);
+    assert_eq!(Vec::from_iter(writes), [new, old]);
+}
+
+#[test]
 fn a_further_group_waits_for_a_hold_of_its_own() {
     let mut site = with_connections(3000);
     site.grant(1);
