@@ -1,8 +1,8 @@
 //! Keeps balanced connections alive over a failover.
 //!
-//! A holder [learns](learning) its connections from the kernel, and [sends](sending) them to the other
-//! directors, which [keep a copy](receiving) in memory. The next holder [writes](restoring) its copy
-//! into its kernel, and tells the clients whose connections it cannot carry on.
+//! A holder learns its connections from the kernel, and sends them to the other directors, which keep
+//! a copy in memory. The next holder writes its copy into its kernel, and tells the clients whose
+//! connections it cannot carry on.
 //!
 //! Nothing here decides on a lease. Call the `handle_*` methods as events arrive, and then do the work
 //! that the `take_*` methods return.
