@@ -42,16 +42,21 @@ impl ControlService {
         wait_for_reports(&self.view).await;
         // Without the lock, two calls could each rely on the real server that the other drains.
         let _exclusive = self.config.writers.write().await;
-        let state = self.state();
-        let (command, message) = to_command(&request, &state)?;
-        if let Command::Override { real_server, word } = &command {
-            let is_failed = self.failed_on_holders(&state, real_server);
-            let config = &state.config;
-            let overrides = &state.overrides;
-            let outage = outage_by_override(config, overrides, (real_server, *word), is_failed);
-            refuse_as(RefusalCode::Outage, outage)?;
+        let (command, message) = to_command(&request, &self.state())?;
+        // `rs enable --wait` may have returned before the holder has reported that server as up.
+        if let Some(mut leader) = self.check_as_leader(|_| self.refuse_outage(&command)).await? {
+            return reply::change(leader.override_keeping_service(request).await, "status");
         }
         self.commit_override(&request.author, command, message).await
+    }
+
+    fn refuse_outage(&self, command: &Command) -> Result<(), Status> {
+        let Command::Override { real_server, word } = command else { return Ok(()) };
+        let state = self.state();
+        let is_failed = self.failed_on_holders(&state, real_server);
+        let outage =
+            outage_by_override(&state.config, &state.overrides, (real_server, *word), is_failed);
+        refuse_as(RefusalCode::Outage, outage)
     }
 
     /// Tells which real servers in the pool of `name` fail their checks on a holder. The leader's
