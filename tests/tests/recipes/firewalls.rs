@@ -73,6 +73,9 @@ fn output(recipe: &Recipe, command: &str) -> Result<String> {
 #[test]
 fn nat_without_replies_is_a_warning_whose_remedy_works() -> Result<()> {
     let (mut recipe, firewall) = Recipe::behind("lvs-nat", Kind::Ufw)?;
+    // The VIP would move to a director without that firewall.
+    let _of_standby = Firewall::start(Kind::Ufw, recipe.host(1))?;
+    until("the members to reconnect", site::LATER, || recipe.cluster.cli(0, &["wait"]).ok())?;
     let _servers = recipe.web_servers()?;
     // Strict filtering, as on RHEL, is no fault on the real servers' network.
     recipe.host(0).sysctl("net.ipv4.conf.all.rp_filter", "1")?;

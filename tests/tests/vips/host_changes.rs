@@ -228,8 +228,8 @@ fn nft_runs_only_for_a_change_or_a_repair() -> Result<()> {
     let rules = |wanted: fn(&str) -> bool| {
         cluster.wait_for("the rules", |_| nft("list ruleset").ok().filter(|text| wanted(text)))
     };
-    rules(|text| text.contains("jump early-replies"))?;
-    rules(|text| !text.contains("jump early-replies") && text.matches("-copy").count() == 2)?;
+    cluster.settled(INSTANCE)?;
+    rules(|text| text.contains("vmap") && text.matches("-copy").count() == 2)?;
     let calls = || std::fs::read_to_string(&log).expect("the log");
     let before = calls();
     nft("add table inet other; flush chain inet leasehold-rules source-nat")?;
