@@ -1,6 +1,7 @@
 //! Handles `leasehold rs`: an operator's override of one real server.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use leasehold_model::{
     Config, Override, Overrides, RealName, RealServer, RefusalCode, VirtualServer,
@@ -19,6 +20,10 @@ use crate::api::grpc::forwarding::leader::Leaders;
 use crate::api::grpc::forwarding::reply;
 use crate::api::grpc::wait::wait_for_reports;
 use crate::api::propose::propose_for;
+
+/// `rs enable --wait` may return before the holder has reported that server as up. So a refusal waits
+/// this long for the report.
+const REPORTED_WITHIN: Duration = Duration::from_secs(2);
 
 impl ControlService {
     pub(crate) async fn set_override(&self, request: OverrideRealServerRequest) -> Reply<Done> {
@@ -40,13 +45,16 @@ impl ControlService {
             return reply::change(leader.override_keeping_service(request).await, "status");
         }
         wait_for_reports(&self.view).await;
+        let (command, _) = to_command(&request, &self.state())?;
+        let is_reported =
+            |waited| if waited < REPORTED_WITHIN { self.refuse_outage(&command) } else { Ok(()) };
+        if let Some(mut leader) = self.check_as_leader(is_reported).await? {
+            return reply::change(leader.override_keeping_service(request).await, "status");
+        }
         // Without the lock, two calls could each rely on the real server that the other drains.
         let _exclusive = self.config.writers.write().await;
         let (command, message) = to_command(&request, &self.state())?;
-        // `rs enable --wait` may have returned before the holder has reported that server as up.
-        if let Some(mut leader) = self.check_as_leader(|_| self.refuse_outage(&command)).await? {
-            return reply::change(leader.override_keeping_service(request).await, "status");
-        }
+        self.refuse_outage(&command)?;
         self.commit_override(&request.author, command, message).await
     }
 
