@@ -166,13 +166,13 @@ pub(crate) fn read(
     dump(&Socket::new(NETLINK_NETFILTER)?, number::GET, &request, each)
 }
 
-/// Passes on the translated connections as records, until `each` returns false.
+/// Passes on the translated connections as records, also the closed ones, until `each` returns false.
 ///
 /// # Errors
 /// If the table can't be read.
 pub fn read_records(mut each: impl FnMut(Record) -> bool) -> io::Result<()> {
     let each = |entry: Entry, _: &[u8]| {
-        let record = entry.record().filter(|it| it.real != it.vip && it.state != State::Closed);
+        let record = entry.record().filter(|it| it.real != it.vip);
         Ok(if record.is_none_or(&mut each) {
             ControlFlow::Continue(())
         } else {

@@ -68,7 +68,8 @@ impl Entries {
         let blocked = Vec::from_iter(blocked.map(|(record, _)| record));
         let clear = |record: &Record, bytes: &mut Vec<u8>| {
             delete(record, [record.client, record.vip], bytes);
-            if !are_late {
+            // Without source NAT, an entry with these ends is the real server's stray packet.
+            if !are_late || !record.has_source_nat() {
                 delete(record, [record.real, record.source], bytes);
             }
         };

@@ -14,8 +14,9 @@ use leasehold_ipvs::{
 use crate::balancer::ipvs::{FILLER, kernel_forward};
 use crate::balancer::{expiry, sync_daemons};
 
-/// The daemon has an ordinary priority, so it may be slow on a busy machine.
-const READ_WITHIN: Duration = Duration::from_secs(1);
+/// The daemon has an ordinary priority, so it may be slow on a busy machine. What it has not read by
+/// then is lost.
+const READ_WITHIN: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_micros(500);
 
 /// The master daemon wakes at once when this many messages wait, and otherwise after 20 ms.

@@ -41,7 +41,7 @@ fn they_live_with_source_nat_and_over_ipv6() -> Result<()> {
 }
 
 #[test]
-fn a_closed_copy_leaves_no_entry() -> Result<()> {
+fn a_closed_copy_leaves_no_entry_on_a_former_holder() -> Result<()> {
     with_ipvs_and_nftables(|| erases_closed_copies("ipvs"))
 }
 

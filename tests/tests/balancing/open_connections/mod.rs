@@ -85,23 +85,29 @@ fn a_planned_move_loses_not_even_the_newest() -> Result<()> {
     Ok(())
 }
 
-/// Such an entry accepts any segment, and would stay for 10 s after a reset.
+/// Such an entry accepts any segment, so it must be gone before the lease returns.
 fn erases_closed_copies(dataplane: &str) -> Result<()> {
     let mut site = start(Layout::new(dataplane, &[SourceVip]))?;
     let clients = site.open(|_| Load::idle(COUNT))?;
     site.go_through(Event::Drain, &clients)?;
     let vip = site.layout.vip().to_string();
-    let holder = site.holder_host();
-    let listed = || holder.run("conntrack", &["-L", "-p", "tcp", "-d", &vip]).ok();
-    let entries = || listed().map(|all| all.lines().count());
-    site.cluster.eventually("the written entries", entries, |count| *count == Some(COUNT))?;
+    let holder = site.holder_host().clone();
+    let entries = |state| {
+        let listed = holder.run("conntrack", &["-L", "-p", "tcp", "-d", &vip]).ok()?;
+        Some(listed.lines().filter(|line| line.contains(state)).count())
+    };
+    let all = Some(COUNT);
+    site.cluster.eventually("the written entries", || entries("ESTABLISHED"), |it| *it == all)?;
     holder.sysctl("net.netfilter.nf_conntrack_tcp_timeout_close", "600")?;
     drop(clients);
-    site.cluster.eventually("no entry", entries, |count| *count == Some(0)).map(drop)
+    site.cluster.eventually("their ends", || entries("ESTABLISHED"), |it| *it == Some(0))?;
+    let no_clients = site.open(|_| Load::idle(0))?;
+    site.go_through(Event::Failback, &no_clients)?;
+    site.cluster.eventually("no entry", || entries("tcp"), |it| *it == Some(0)).map(drop)
 }
 
 #[test]
-fn a_closed_copy_leaves_no_entry() -> Result<()> {
+fn a_closed_copy_leaves_no_entry_on_a_former_holder() -> Result<()> {
     erases_closed_copies("nftables")
 }
 

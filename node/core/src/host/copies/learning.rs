@@ -26,10 +26,8 @@ impl Copies {
             State::Lost => return self.handle_deleted(group, &record, known, now),
             State::Closed => {
                 self.scans.handle_closed(record.id());
-                // A written entry accepts any sequence number. At a later takeover, it would capture
-                // the packets of a connection that has got its port meanwhile.
-                if is_written && source == Source::Conntrack {
-                    self.erase_soon(group, &record, now);
+                if is_written && source == Source::Conntrack && !self.scope.is_own(&record) {
+                    self.upkeep.handle_closed_copy(group, &record);
                 }
             }
             // Two processors can tell of the first FIN and of the end in the wrong order.

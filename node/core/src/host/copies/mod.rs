@@ -188,7 +188,7 @@ impl Copies {
 
     /// Without `is_new_lease`, the group has only got its first service.
     fn take_over(&mut self, group: GroupId, epoch: Epoch, is_new_lease: bool, now: BootNanos) {
-        let had_copy = self.received.remove(&group).is_some_and(|it| it.is_current);
+        let had_copy = self.end_receiving(group);
         // The kernel may have entries from an earlier run, or from an earlier group.
         if !had_copy && is_new_lease {
             self.scans.request();
@@ -196,6 +196,7 @@ impl Copies {
         // Another director may have held the group in between.
         if self.held.contains_key(&group) {
             self.store.inherit(group);
+            self.upkeep.erase_closed_copies(group, now);
         }
         self.scans.undecided.remove(&group);
         self.standbys.values_mut().for_each(|standby| standby.forget(group));

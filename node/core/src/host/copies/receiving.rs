@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_dataplane_core::connection::{Origin, State, decode};
+use leasehold_dataplane_core::connection::{Origin, State, Stored, decode};
 use leasehold_model::{BootNanos, Epoch, GroupId, NodeId};
 
 use super::{Copies, HANDSHAKES_MAX, Part};
@@ -96,6 +96,26 @@ impl Copies {
             is_older
         });
         answer.rest.extend((!rest.is_empty()).then_some((part.group, rest)));
+    }
+
+    /// Call this at a takeover. Returns whether the copy was current.
+    pub(super) fn end_receiving(&mut self, group: GroupId) -> bool {
+        let Some(known) = self.received.remove(&group) else { return false };
+        if !known.is_current && known.stream.is_some() {
+            self.remove_superseded(group, known.snapshot_at);
+        }
+        known.is_current
+    }
+
+    /// An unfinished snapshot has left the records of connections that have closed. If such a record
+    /// were written, it would displace the connection that has got its source port since.
+    fn remove_superseded(&mut self, group: GroupId, snapshot_at: BootNanos) {
+        let ends = |Stored { record, .. }: &Stored| (record.kind, record.real, record.source);
+        let is_newer = |it: &Stored| it.seen >= snapshot_at;
+        let has_port = |it: &Stored| it.record.has_source_nat() && it.record.state != State::Lost;
+        let newer = self.store.after(group, None).filter(|it| is_newer(it) && has_port(it));
+        let taken = BTreeSet::from_iter(newer.map(|it| ends(&it)));
+        self.store.remove_if(group, |it| !is_newer(it) && taken.contains(&ends(it)));
     }
 
     /// The groups of which this director has a current copy, or had one when it took them over.

@@ -109,18 +109,17 @@ fn stage_of(Stored { record, seen, .. }: &Stored, taken_at: BootNanos) -> Stage 
 impl Copies {
     #[must_use]
     pub fn is_restoring(&self) -> bool {
-        self.served().any(|(_, held)| held.restore.is_some())
+        self.restores().next().is_some()
     }
 
     /// When [`take_writes`](Self::take_writes) next has work.
     pub(super) fn next_write(&self, now: BootNanos) -> Option<BootNanos> {
-        let restores = self.served().filter_map(|(_, held)| held.restore);
-        restores.map(|it| if it.is_due(now) { now } else { it.bulk_at }).min()
+        self.restores().map(|(_, it)| if it.is_due(now) { now } else { it.bulk_at }).min()
     }
 
     /// Until when the calls wait, as the bulk of the writes does.
     pub(super) fn busy_until(&self) -> BootNanos {
-        self.served().filter_map(|(_, held)| Some(held.restore?.bulk_at)).max().unwrap_or_default()
+        self.restores().map(|(_, it)| it.bulk_at).max().unwrap_or_default()
     }
 
     /// Call this when the VIPs of the open leases need not wait any longer.
@@ -132,8 +131,7 @@ impl Copies {
 
     /// The next records to write. Write them, and handle the waiting events, before any other call.
     pub fn take_writes(&mut self, now: BootNanos) -> Writes {
-        let restores = self.served().filter_map(|(group, held)| Some((group, held.restore?)));
-        let restores = restores.filter(|(_, restore)| restore.is_due(now));
+        let restores = self.restores().filter(|(_, restore)| restore.is_due(now));
         let Some((group, restore)) = restores.min_by_key(|(_, it)| it.stage as u8) else {
             return Writes::default();
         };
@@ -262,7 +260,10 @@ impl Copies {
     }
 
     fn needing_hold(&self) -> impl Iterator<Item = (GroupId, Restore)> {
-        let restores = self.served().filter_map(|(group, held)| Some((group, held.restore?)));
-        restores.filter(|(_, restore)| restore.stage.needs_hold())
+        self.restores().filter(|(_, restore)| restore.stage.needs_hold())
+    }
+
+    fn restores(&self) -> impl Iterator<Item = (GroupId, Restore)> {
+        self.served().filter_map(|(group, held)| Some((group, held.restore?)))
     }
 }

@@ -84,7 +84,8 @@ impl Copies {
         is_needed
     }
 
-    /// Takes some of the entries that the scan has found.
+    /// Takes some of the entries that the scan has found. The closed ones matter only to a standby,
+    /// which erases them too, since an earlier run may have written them.
     pub fn handle_scanned(&mut self, entries: &[Record], now: BootNanos) {
         let Some(running) = self.scans.running.take() else { return };
         let scope = self.scope.clone();
@@ -101,7 +102,8 @@ impl Copies {
             };
             let known = self.store.get(group, record.id());
             let is_newer = |seen| seen >= running.since;
-            if is_newer(held.since)
+            if record.state == State::Closed
+                || is_newer(held.since)
                 || running.closed.contains(&record.id())
                 || known.is_some_and(|it| is_newer(it.seen) && it.record.state != State::Lost)
             {

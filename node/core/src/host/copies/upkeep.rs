@@ -27,6 +27,8 @@ pub(super) const FULL_FOR: Duration = Duration::from_secs(60);
 #[derive(Debug, Default)]
 pub(super) struct Upkeep {
     erasures: BTreeMap<GroupId, Erasure>,
+    /// The encoded records of written entries that have closed during this lease.
+    closed_copies: BTreeMap<GroupId, Vec<u8>>,
     /// The record at which each group's last sweep has stopped.
     swept: BTreeMap<GroupId, Id>,
 }
@@ -44,6 +46,19 @@ impl Upkeep {
         self.erasures.values().map(|erasure| erasure.due).min()
     }
 
+    /// A written entry accepts any sequence number. At a later takeover, it would capture the packets
+    /// of a connection that has got its port meanwhile. But it stays until the lease passes on, since
+    /// conntrack takes a repeated FIN for the end, while the other side may still be sending.
+    pub(super) fn handle_closed_copy(&mut self, group: GroupId, record: &Record) {
+        record.encode(self.closed_copies.entry(group).or_default());
+    }
+
+    pub(super) fn erase_closed_copies(&mut self, group: GroupId, due: BootNanos) {
+        if let Some(closed) = self.closed_copies.remove(&group) {
+            self.erasure(group, due).records.extend(closed);
+        }
+    }
+
     /// The entry of one of this host's own connections works without the lease, so it stays.
     pub(super) fn erase_unless_own(
         &mut self,
@@ -58,9 +73,13 @@ impl Upkeep {
     }
 
     fn erase(&mut self, group: GroupId, record: &Record, due: BootNanos) {
+        record.encode(&mut self.erasure(group, due).records);
+    }
+
+    fn erasure(&mut self, group: GroupId, due: BootNanos) -> &mut Erasure {
         let erasure = self.erasures.entry(group).or_insert(Erasure { due, ..Erasure::default() });
         erasure.due = erasure.due.min(due);
-        record.encode(&mut erasure.records);
+        erasure
     }
 }
 
@@ -95,6 +114,7 @@ impl Copies {
     /// Otherwise the entries of connections that close elsewhere would stay for days.
     pub(super) fn erase_later(&mut self, group: GroupId, now: BootNanos) {
         let due = now.after(ERASED_AFTER);
+        self.upkeep.erase_closed_copies(group, due);
         // An earlier erasure would take these entries with it too soon.
         self.upkeep.erasures.entry(group).and_modify(|erasure| erasure.due = due);
         let all = self.store.after(group, None).map(|stored| stored.record);
@@ -150,6 +170,7 @@ impl Copies {
         self.scans.handle_tick(now);
         self.note_standbys_behind(now);
         self.upkeep.swept.retain(|group, _| self.held.contains_key(group));
+        self.upkeep.closed_copies.retain(|group, _| self.held.contains_key(group));
         let written = self.served().filter(|(_, held)| held.restore.is_none());
         let groups = Vec::from_iter(written.map(|(group, held)| (group, held.since)));
         let records = self.store.others() + self.store.handshakes();

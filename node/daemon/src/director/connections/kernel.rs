@@ -168,8 +168,7 @@ impl Kernel {
     }
 
     fn erase(&mut self, copies: &mut Copies) {
-        if copies.is_erasure_due(boot_now()) {
-            self.read(copies);
+        if copies.is_erasure_due(boot_now()) && self.read(copies) {
             let records = copies.take_erasures(boot_now());
             if !records.is_empty()
                 && !copies.scope().is_obstructed

@@ -100,7 +100,7 @@ fn a_further_group_waits_for_a_hold_of_its_own() {
 }
 
 #[test]
-fn a_written_entry_is_erased_soon_after_its_connection_has_closed() {
+fn a_written_entry_that_has_closed_stays_until_the_lease_passes_on() {
     let mut site = with_connections(2);
     site.grant(1);
     site.run(100);
@@ -108,20 +108,12 @@ fn a_written_entry_is_erased_soon_after_its_connection_has_closed() {
     site.event(connection(2));
     let closed = [0, 1, 2].map(|nth| connection(nth).with_state(RecordState::Closed));
     closed.iter().for_each(|record| site.event(*record));
-    let later = site.now.after(Duration::from_secs(2));
-    assert_eq!(site.directors[1].copies.take_erasures(later), closed[..2]);
-}
-
-#[test]
-fn a_closed_connection_does_not_hasten_a_former_holders_erasures() {
-    let mut site = with_connections(2);
-    site.grant(1);
-    site.run(100);
-    site.event(connection(0).with_state(RecordState::Closed));
-    site.run(1900);
+    let after = |ms| site.now.after(Duration::from_millis(ms));
+    let (early, due) = (after(1900), after(2000));
+    assert_eq!(site.directors[1].copies.take_erasures(due), []);
     site.grant(0);
-    site.run(1900);
-    assert_eq!(site.directors[1].kernel.len(), 1);
+    assert_eq!(site.directors[1].copies.take_erasures(early), []);
+    assert_eq!(site.directors[1].copies.take_erasures(due), closed[..2]);
 }
 
 #[test]
@@ -141,6 +133,43 @@ fn a_second_failover_in_the_middle_of_a_snapshot_loses_nothing() {
     site.grant(2);
     site.run(1000);
     assert_eq!(site.directors[2].kernel.len(), 10_000);
+}
+
+#[test]
+fn a_record_from_before_an_unfinished_snapshot_gives_way_to_a_newer_one_with_its_port() {
+    let mut site = with_connections(2);
+    let with_its_port = Record { source: connection(0).source, ..connection(2) };
+    let mut records = Vec::new();
+    with_its_port.encode(&mut records);
+    let first_part = Part {
+        group: GROUP,
+        epoch: Epoch(1),
+        snapshot: 99,
+        sequence: 0,
+        records,
+        ends_snapshot: false,
+        asks_for_rest: false,
+    };
+    site.directors[1].copies.handle_parts(NODES[0], &[first_part], site.now);
+    site.grant(1);
+    let written = site.directors[1].copies.take_writes(site.now).records;
+    assert_eq!(written, [connection(1), with_its_port]);
+}
+
+#[test]
+fn after_a_restart_only_a_standby_erases_closed_entries() {
+    for (holder, entries) in [(0, 1), (1, 0)] {
+        let mut site = Site::new();
+        let closed = connection(0).with_state(RecordState::Closed);
+        site.restart(0);
+        site.directors[0].kernel.insert(closed.id(), closed);
+        site.grant(holder);
+        site.run(3000);
+        assert_eq!(
+            (site.directors[0].kernel.len(), site.directors[0].records()),
+            (entries, vec![])
+        );
+    }
 }
 
 #[test]
@@ -319,8 +348,9 @@ fn what_a_standby_returns_leaves_the_other_entries_alone() {
     site.run(100);
     let holder = &mut site.directors[1].copies;
     holder.take_rest(GROUP, &[connection(0), connection(1)], site.now);
-    let late = (0..9).map(|_| holder.take_writes(site.now)).filter(|writes| writes.are_late);
-    let written = Vec::from_iter(late.flat_map(|writes| writes.records));
+    let writes = Vec::from_iter((0..9).map(|_| holder.take_writes(site.now)));
+    assert!(writes[0].are_late);
+    let written = Vec::from_iter(writes.into_iter().flat_map(|it| it.records));
     assert_eq!((written, holder.is_restoring()), (vec![connection(1)], false));
 }
 
