@@ -108,8 +108,8 @@ fn a_written_entry_that_has_closed_stays_until_the_lease_passes_on() {
     site.event(connection(2));
     let closed = [0, 1, 2].map(|nth| connection(nth).with_state(RecordState::Closed));
     closed.iter().for_each(|record| site.event(*record));
-    let after = |ms| site.now.after(Duration::from_millis(ms));
-    let (early, due) = (after(1900), after(2000));
+    let early = site.now.after(Duration::from_millis(1900));
+    let due = site.now.after(Duration::from_secs(2));
     assert_eq!(site.directors[1].copies.take_erasures(due), []);
     site.grant(0);
     assert_eq!(site.directors[1].copies.take_erasures(early), []);
