@@ -1,6 +1,7 @@
 //! Fixtures that the end-to-end tests in `tests/` share.
 
 pub mod booted;
+mod browser;
 pub mod cloud;
 pub mod emulator;
 mod folder;
@@ -18,6 +19,7 @@ use leasehold_lab::cluster::{Cluster, Plan, instance};
 use leasehold_lab::{Result, find_binary};
 use serde_json::Value;
 
+pub use browser::Browser;
 pub use folder::{Folder, next};
 pub use nftables::{with_ipvs_and_nftables, wrap_nft};
 pub use outage::{assert_outages_below, longest_outage, proven_ms, wait_for_recorded_outage};

@@ -2,6 +2,8 @@
 
 browser.py PROFILE URL            as a telephone: prints the page's text, whenever that changes
 browser.py PROFILE URL DIRECTORY  the same; at SIGUSR1, writes light.png, dark.png and phone.png there, and ends
+
+It obeys each line that is added to the file PROFILE/commands: `width PIXELS`, `scheme dark`, `filter TEXT`, `hide` and `show`.
 """
 
 import base64
@@ -33,12 +35,38 @@ CRAMPED = """(() => {
   }
 })()"""
 
+CAPTIONS_TOUCH = """[...document.querySelectorAll('.scale')].some(scale => {
+  const boxes = [...scale.children].map(caption => caption.getBoundingClientRect());
+  return scale.scrollWidth > scale.clientWidth || boxes.some((box, nth) => nth && box.left < boxes[nth - 1].right + 4);
+}) ? 'captions touch' : undefined"""
+
+# The lowest contrast of a label with what lies behind it, as WCAG 2 defines it.
+CONTRAST = """(() => {
+  const canvas = new OffscreenCanvas(1, 1).getContext('2d', { willReadFrequently: true });
+  const paint = colour => { canvas.fillStyle = colour; canvas.fillRect(0, 0, 1, 1); };
+  const linear = value => value <= 0.04045 ? value / 12.92 : ((value + 0.055) / 1.055) ** 2.4;
+  const light = () => [0.2126, 0.7152, 0.0722].reduce((sum, share, nth) => sum + share * linear(canvas.getImageData(0, 0, 1, 1).data[nth] / 255), 0.05);
+  const paintBehind = element => element && (paintBehind(element.parentElement), paint(getComputedStyle(element).backgroundColor));
+  return Math.min(21, ...[...document.querySelectorAll('.pill')].map(pill => {
+    paintBehind(pill);
+    const behind = light();
+    paint(getComputedStyle(pill).color);
+    return Math.max(behind / light(), light() / behind);
+  }));
+})()"""
+
+CURVES = "document.querySelector('.curve')?.getAttribute('d').match(/M[^M]*L/g)?.length ?? 0"
+
 HOLDER_IS_IN_SIGHT = "document.querySelector('#instances .pill')?.getBoundingClientRect().bottom <= innerHeight"
 
 SEEN = f"""[
-  document.documentElement.scrollWidth > document.documentElement.clientWidth ? 'too wide' : {CRAMPED} ?? 'fits',
+  document.documentElement.scrollWidth > document.documentElement.clientWidth ? 'too wide' : {CRAMPED} ?? ({CAPTIONS_TOUCH}) ?? 'fits',
   document.querySelector('img') ? 'markup' : 'only text',
   {HOLDER_IS_IN_SIGHT} ? 'holder in sight' : 'holder out of sight',
+  {CONTRAST} < 4.5 ? 'faint' : 'legible',
+  `${{innerWidth}} px`,
+  `${{document.visibilityState}} as ${{document.title}}`,
+  `curves ${{{CURVES}}}`,
   document.body?.innerText.replace(/\\s+/g, ' '),
 ].join('; ')"""
 
@@ -77,11 +105,28 @@ def screen(width, height, scheme="light"):
     call("Emulation.setDeviceMetricsOverride", **size)
 
 
+def obey(command, argument=""):
+    if command == "width":
+        screen(int(argument), 667)
+    elif command == "scheme":
+        screen(375, 667, argument)
+    elif command == "filter":
+        value(f"location.hash = {json.dumps(argument)}")
+    else:
+        window = call("Browser.getWindowForTarget", targetId=target)["windowId"]
+        state = {"hide": "minimized", "show": "normal"}[command]
+        call("Browser.setWindowBounds", windowId=window, bounds={"windowState": state})
+
+
 def texts():
     last = None
+    commands = open(os.path.join(PROFILE, "commands"), "a+")
+    commands.seek(0)
     for _ in range(LOOKS):
         if signals:
             return
+        for line in commands.readlines():
+            obey(*line.split())
         seen = value(SEEN)
         if seen and seen != last:
             yield seen

@@ -7,9 +7,9 @@ use std::net::{TcpListener, TcpStream};
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::peers::web::Web;
-use leasehold_lab::{Host, Program, Result, Scratch, find_binary};
+use leasehold_lab::{Host, Result, find_binary};
 use leasehold_tests::http::{HTTP, exchange, get, wait_for_metric};
-use leasehold_tests::{INSTANCE, root};
+use leasehold_tests::{Browser, INSTANCE, root};
 
 const REAL: &str = r#"{virtual_server="192.168.1.100:80",real_server="192.168.1.9:80"}"#;
 
@@ -136,15 +136,10 @@ fn the_listener_is_optional_read_only_and_bounded() -> Result<()> {
 #[test]
 fn the_page_follows_the_cluster_in_a_browser_and_shows_markup_as_text() -> Result<()> {
     let (mut cluster, web, _real) = site(Vec::new())?;
-    let profile = Scratch::new()?;
-    let browser = Program::new("browser", "/usr/bin/python3")
-        .arg(root().join("tests/data/page/browser.py"))
-        .arg(&*profile)
-        .arg(format!("http://{HTTP}/"))
-        .start(&cluster.nodes()[0].host)?;
+    let browser = Browser::open(&cluster.nodes()[0].host, None)?;
     // A browser is slow to start on a busy machine.
     let first = browser.wait_for_line("1 of 1 instances served", SOON * 4)?;
-    assert!(first.contains("VI_1 192.168.1.100/24 ds1 since "), "{first}");
+    assert!(first.contains("VI_1 192.168.1.100/24 held by ds1 since "), "{first}");
 
     let markup = "<img src=x onerror=alert(1)>";
     cluster.cli(0, &["silence", "1h", "-m", markup])?;

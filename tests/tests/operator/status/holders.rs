@@ -8,14 +8,13 @@ use std::time::{Duration, Instant};
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
 use leasehold_lab::peers::web::{Web, ask, get};
 use leasehold_lab::vm::with_module;
-use leasehold_lab::{Host, Process, Program, Result, Scratch, Signal, find_binary};
-use leasehold_tests::http::HTTP;
-use leasehold_tests::{INSTANCE, root};
+use leasehold_lab::{Host, Result, Signal, find_binary};
+use leasehold_tests::{Browser, INSTANCE};
 use serde_json::Value;
 
-const VIP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 168, 1, 100));
+pub(super) const VIP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 168, 1, 100));
 
-const POOL: &str = r#"
+pub(super) const POOL: &str = r#"
 [[virtual_server]]
 address = "192.168.1.100:80"
 lb_algo = "wrr"
@@ -28,7 +27,7 @@ real_server = [{ address = "192.168.1.11:80", weight = 2 }, "192.168.1.12:80", "
 const PEAK_RATE: f64 = 120.0;
 
 /// Starts three web servers, and has ds1 serve `servers`.
-fn site(plan: &Plan, servers: &str) -> Result<(Cluster, Vec<(Web, Host)>)> {
+pub(super) fn site(plan: &Plan, servers: &str) -> Result<(Cluster, Vec<(Web, Host)>)> {
     let cluster = Cluster::start(plan)?;
     for node in cluster.nodes() {
         node.host.sysctl("net.ipv4.ip_forward", "1")?;
@@ -108,7 +107,7 @@ fn bytes_are_counted_where_they_pass_the_holder_with_ipvs() -> Result<()> {
 }
 
 /// Requests pages at a rate that rises and falls, until the result is dropped or for five minutes.
-fn send_requests(client: Host) -> Arc<()> {
+pub(super) fn send_requests(client: Host) -> Arc<()> {
     let wanted = Arc::new(());
     let is_wanted = Arc::downgrade(&wanted);
     let send = move || {
@@ -128,12 +127,16 @@ fn send_requests(client: Host) -> Arc<()> {
 }
 
 /// The number that follows `label` on the page.
-fn number_after(page: &str, label: &str) -> Option<f64> {
+pub(super) fn number_after(page: &str, label: &str) -> Option<f64> {
     page.split_once(label)?.1.split([' ', '/']).next()?.parse().ok()
 }
 
 /// Waits until the page has a rate of new connections, by the counters of `holder`.
-fn wait_for_traffic(cluster: &Cluster, browser: &Process, holder: &str) -> Result<String> {
+pub(super) fn wait_for_traffic(
+    cluster: &Cluster,
+    browser: &Browser,
+    holder: &str,
+) -> Result<String> {
     let label = format!("as seen by {holder} ");
     let has_rate = |page: &String| number_after(page, &label) > Some(PEAK_RATE / 10.0);
     // A browser is slow to start on a busy machine.
@@ -151,16 +154,11 @@ fn the_page_draws_the_traffic_through_a_failover_on_the_holder_and_on_a_standby(
     let let_the_graph_grow = || pictures.iter().for_each(|_| std::thread::sleep(SOON * 2));
     let mut browsers = Vec::new();
     for node in &cluster.nodes()[1..] {
-        let profile = Scratch::new()?;
-        let browser = Program::new("browser", "/usr/bin/python3")
-            .arg(root().join("tests/data/page/browser.py"))
-            .arg(&*profile)
-            .arg(format!("http://{HTTP}/"))
-            .args(pictures.iter().map(|directory| directory.join(&node.name)));
-        browsers.push((browser.start(&node.host)?, profile));
+        let pictures = pictures.as_ref().map(|directory| directory.join(&node.name));
+        browsers.push(Browser::open(&node.host, pictures.as_deref())?);
     }
     let _requests = send_requests(cluster.client.clone());
-    for (browser, _) in &browsers {
+    for browser in &browsers {
         wait_for_traffic(&cluster, browser, "ds1")?;
     }
     let_the_graph_grow();
@@ -168,7 +166,7 @@ fn the_page_draws_the_traffic_through_a_failover_on_the_holder_and_on_a_standby(
     cluster.wait_for("ds2", |this| this.holder(INSTANCE).filter(|holder| *holder == 1))?;
     cluster.run(0)?;
     let_the_graph_grow();
-    for (browser, _) in &browsers {
+    for browser in &browsers {
         let page = wait_for_traffic(&cluster, browser, "ds2")?;
         assert!(page.starts_with("fits; only text; holder in sight;"), "{page}");
         assert!(page.contains("dashed: new holder") && page.contains("ds1 → ds2"), "{page}");
@@ -180,6 +178,10 @@ fn the_page_draws_the_traffic_through_a_failover_on_the_holder_and_on_a_standby(
             browser.kill(Signal::SIGUSR1)?;
             browser.wait(SOON)?;
         }
+    }
+    for width in [320, 360].into_iter().filter(|_| pictures.is_none()) {
+        let page = browsers[0].after(&format!("width {width}"), &format!("; {width} px;"))?;
+        assert!(page.starts_with("fits;") && page.contains("dashed: new holder"), "{page}");
     }
     Ok(())
 }

@@ -1,13 +1,14 @@
 //! `status` and the page show versions, priorities, pins, pauses and checks, and each fault once.
 
 mod holders;
+mod old_data;
 mod phone;
 mod samples;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON, instance};
-use leasehold_lab::{Program, Result, Scratch, find_binary};
-use leasehold_tests::http::{HTTP, get, wait_for_metric};
-use leasehold_tests::{INSTANCE, root};
+use leasehold_lab::{Result, find_binary};
+use leasehold_tests::http::{get, wait_for_metric};
+use leasehold_tests::{Browser, INSTANCE};
 
 #[test]
 fn a_pinned_and_paused_instance_has_a_standby_without_its_interface() -> Result<()> {
@@ -32,12 +33,7 @@ fn a_pinned_and_paused_instance_has_a_standby_without_its_interface() -> Result<
     assert_eq!(explained.matches("eth9").count(), 1, "{explained}");
     wait_for_metric(&cluster, 0, "leasehold_paused", 1.0..=1.0)?;
 
-    let profile = Scratch::new()?;
-    let browser = Program::new("browser", "/usr/bin/python3")
-        .arg(root().join("tests/data/page/browser.py"))
-        .arg(&*profile)
-        .arg(format!("http://{HTTP}/"))
-        .start(&cluster.nodes()[0].host)?;
+    let browser = Browser::open(&cluster.nodes()[0].host, None)?;
     let page = browser.wait_for_line("ds1 170 (configured 150), ds2 100, ds3 50", SOON * 4)?;
     for text in ["fits;", "eth9", "pinned to ds2", "paused seen from", &format!("{version} fault")]
     {

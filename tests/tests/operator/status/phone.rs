@@ -2,9 +2,8 @@
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
 use leasehold_lab::peers::web::Web;
-use leasehold_lab::{Host, Program, Result, Scratch, find_binary};
-use leasehold_tests::http::HTTP;
-use leasehold_tests::root;
+use leasehold_lab::{Host, Result, find_binary};
+use leasehold_tests::Browser;
 
 const INSTANCE: &str = "customer_portal_production_frankfurt";
 const STANDBY: &str = "lb-frankfurt-production-02.example.org";
@@ -57,16 +56,14 @@ fn long_names_and_ipv6_addresses_are_readable_in_every_table() -> Result<()> {
     cluster.cli(0, &["move", INSTANCE, "--to", STANDBY])?;
     cluster.eventually_prints(0, &["status"], "[real_server_down]")?;
 
-    let profile = Scratch::new()?;
-    let browser = Program::new("browser", "/usr/bin/python3")
-        .arg(root().join("tests/data/page/browser.py"))
-        .arg(&*profile)
-        .arg(format!("http://{HTTP}/"))
-        .start(&cluster.nodes()[0].host)?;
+    let browser = Browser::open(&cluster.nodes()[0].host, None)?;
     let page = browser.wait_for_line(&format!("ds1 → {STANDBY}"), SOON * 4)?;
-    assert!(page.starts_with("fits; only text; holder in sight;"), "{page}");
+    assert!(page.starts_with("fits; only text; holder in sight; legible;"), "{page}");
     // A failed real server is no fault of the directors.
-    assert!(!page.contains(" degraded "), "{page}");
+    assert!(
+        page.split_once("MEMBERS").is_some_and(|(_, rest)| !rest.contains(" degraded ")),
+        "{page}"
+    );
     for text in ["0 active", "real_server_down", "portals_backend passed", "5678:12]:8443"] {
         assert!(page.contains(text), "{text}: {page}");
     }

@@ -57,6 +57,9 @@ function update(parent, children) {
 
 const show = (id, ...children) => update($(id), [...div('', ...children).childNodes]);
 
+// What a list without rows says. `all` are its items before the filter.
+const whyEmpty = (all, text) => all.length ? 'Nothing matches the filter.' : text;
+
 function list(key, items, limit, draw, empty) {
   if (!items.length) return [empty && span('dim', empty)];
   const more = opened.get(key) ?? 0, rest = items.length - limit - more;

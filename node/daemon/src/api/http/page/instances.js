@@ -4,9 +4,9 @@
 const SCALE = [[1, '1 ms'], [100, '0.1 s'], [10e3, '10 s']];
 const CAUSES = {
   created: 'newly configured', expired: 'lease expired', daemon_died: 'daemon died',
-  stopped: 'holder stopped', moved: 'moved by an operator', drained: 'holder drained',
+  stopped: 'former holder stopped', moved: 'moved by an operator', drained: 'former holder drained',
   preempted: 'preempted', balanced: 'rebalanced', yielded: 'yielded to a foreign router',
-  unserviceable: 'holder could not serve', client_check_failed: 'client check failed',
+  unserviceable: 'former holder could not serve', client_check_failed: 'client check failed',
 };
 const QUALIFIERS = { at_least: 'at least ', about: 'about ', exact: '' };
 // The style sheet has this many.
@@ -68,7 +68,7 @@ function instanceRow(instance, state, changes, start) {
   const outage = instance.outage_ms != null && QUALIFIERS[instance.outage_precision] + length(instance.outage_ms);
   return row('pair',
     span('', link(instance.name), ' ', span('dim', some(instance.vips))),
-    instance.unserved ? pill(state === 'unknown' ? 'idle' : 'error', state) : pill(state === 'down' ? 'error' : 'good', holdersOf(instance).join(', ')),
+    instance.unserved ? pill(state === 'unknown' ? 'idle' : 'error', state) : pill(state === 'down' ? 'error' : 'good', `held by ${holdersOf(instance).join(', ')}`),
     !instance.unserved && (instance.holders ? span('dim', 'shared') : span('dim', 'since ', time(instance.since_unix_ms), `: ${why}`)),
     !instance.unserved && instance.next && span('dim end', `next: ${instance.next}`),
     !instance.unserved && instance.no_next != null && titled(span('end note warning', 'next: nobody'), instance.no_next),
@@ -94,7 +94,7 @@ function drawInstances({ health, cluster, instances }, events) {
   const named = byName(instances).filter(instance => matches(instance.name, ...holdersOf(instance), ...instance.vips));
   const sorted = troubleFirst(troubleFirst(named, ({ name }) => troubled.has(name)), ({ name }) => down.has(name));
   const draw = instance => instanceRow(instance, stateOf(instance), changes.get(instance.name), start);
-  show('instances', ...list('instances', sorted, SHOWN.instances, draw, 'None.'));
+  show('instances', ...list('instances', sorted, SHOWN.instances, draw, whyEmpty(instances, 'None.')));
 }
 
 // The times in which a holder had too few real servers. `events` has the latest first.
@@ -125,10 +125,10 @@ function failover(event) {
     div('', bar(event.level, percent)), span('end', outage == null ? '–' : qualifier + length(outage))), event.text);
 }
 
-function drawFailovers(events) {
+function drawFailovers(events, isWanted) {
   const isFailover = event => ['lapsed', 'virtual_server'].includes(event.kind) || (event.kind === 'moved' && event.cause !== 'created');
-  const failovers = withoutRealServers(events).filter(isFailover);
+  const all = withoutRealServers(events).filter(isFailover), failovers = all.filter(isWanted);
   const scale = row('failover', span(''), span('route'), div('scale', ...SCALE.map(([, text]) => span('', text))), span(''));
-  show('failovers', failovers.length > 0 && scale, ...list('failovers', failovers, SHOWN.failovers, failover, 'None so far.'));
+  show('failovers', failovers.length > 0 && scale, ...list('failovers', failovers, SHOWN.failovers, failover, whyEmpty(all, 'None so far.')));
 }
 

@@ -9,7 +9,7 @@ const AGE_SHOWN_FROM_MS = 2000;
 const FIGURES = [
   { heading: 'Active', unit: 'active', value: real => real.active, format: count },
   { heading: 'Inactive', unit: 'inactive', value: real => real.inactive, format: count },
-  { heading: 'Total', unit: 'in all', value: real => sum(real.counters ?? []).connections, format: count },
+  { heading: 'Since move', unit: 'since the move', value: real => sum(real.counters ?? []).connections, format: count },
   { heading: 'In', unit: 'in', value: real => real.rates.in_bytes, format: bytesPerSecond, isBytes: true },
   { heading: 'Out', unit: 'out', value: real => real.rates.out_bytes, format: bytesPerSecond, isBytes: true },
 ];
@@ -83,14 +83,14 @@ function virtualServer(server) {
   const { real_servers: all, rates, sorry_server: sorry } = server, up = all.filter(real => real.state === 'up').length;
   const tone = !server.quorum ? 'error' : up < all.length ? 'warning' : 'good';
   const bytes = [['in', rates.in_bytes], ['out', rates.out_bytes]].filter(([, rate]) => rate != null);
-  const points = graphs.get(server.name), isCounted = points.length > 0 || all.some(real => real.counters);
+  const { points } = graphs.get(server.name), isCounted = points.length > 0 || all.some(real => real.counters);
   const summary = row('server',
     div('', link(server.name), ' ', server.state === 'unknown' ? pill('idle', 'unknown') : pill(tone, `${up} of ${all.length} up`),
       div('dim', [server.scheduler, server.forward, ...server.instances].join(' · '), server.holders && ' · ', server.holders && source(server.holders)),
       bytes.length > 0 && div('dim', bytes.map(([way, rate]) => `${bytesPerSecond(rate)} ${way}`).join(' · ')),
       sorry && !server.quorum && div('note warning', `the sorry server ${sorry.address} is active`)),
     isCounted && div('rate end', bold(rates.connections == null ? '–' : perSecond(rates.connections)), span('dim', 'conn/s')),
-    isCounted && graph(points, latest.received));
+    isCounted && graph(points, latest.asked));
   return [summary, realServers(server)];
 }
 
@@ -101,6 +101,6 @@ function drawServers({ virtual_servers: servers, tracked, node }) {
 
   const found = byName(servers).filter(server => matches(server.name, ...server.instances, ...server.real_servers.map(real => real.address)));
   const views = troubleFirst(found.map(holdersView), server => server.real_servers.some(hasTrouble));
-  show('servers', ...list('servers', views, SHOWN.servers, virtualServer));
+  show('servers', ...list('servers', views, SHOWN.servers, virtualServer, whyEmpty(servers)));
 }
 

@@ -3,11 +3,13 @@
 const GRAPH_MS = { min: 30e3, max: 600e3 };
 // Two readings give a rate only if they are this far apart. A holder reads its kernel at least every 30 s.
 const READINGS_APART_MS = { min: 500, max: 45e3 };
+// A busy holder answers less often than the page asks.
+const ANSWER_COUNTS_FOR_MS = 10e3;
 const COUNTERS = ['connections', 'in_bytes', 'out_bytes'];
 
 // The last reading of each holder's counters for each real server, with the rates up to it.
 let readings = new Map();
-// The points of each virtual server's graph.
+// For each virtual server: the `points` of its graph, and whether a gap follows the last of them.
 let graphs = new Map();
 
 // The first reading gives no rate, and neither does one after the counters have started again.
@@ -30,14 +32,20 @@ function sum(parts) {
   return total;
 }
 
+// A rate across a time without readings would hide what happened in it.
+function forgetReadings() {
+  readings = new Map();
+}
+
 // Gives each virtual and real server its `rates`, and forgets the servers and holders that are gone.
 function measure(servers, now) {
   const previous = { readings, graphs };
   readings = new Map();
   graphs = new Map();
   for (const server of servers) {
+    const isCurrent = !server.holders?.unanswered.length && !(server.holders?.age_ms >= ANSWER_COUNTS_FOR_MS);
     const ofServer = server.real_servers.flatMap(real => {
-      const ofReal = (real.counters ?? []).map(counters => {
+      const ofReal = (isCurrent && real.counters || []).map(counters => {
         const key = `${counters.director} ${server.name} ${real.address}`;
         return readings.set(key, nextReading(previous.readings.get(key), counters)).get(key);
       });
@@ -45,11 +53,11 @@ function measure(servers, now) {
       return ofReal;
     });
     server.rates = sum(ofServer.map(reading => reading.rates));
-    const points = (previous.graphs.get(server.name) ?? []).filter(point => now - point.at <= GRAPH_MS.max);
-    if ('connections' in server.rates && ofServer.some(reading => reading.isNew)) {
-      points.push({ at: now, rate: server.rates.connections, holders: server.holders.answered.join() });
-    }
-    graphs.set(server.name, points);
+    const before = previous.graphs.get(server.name) ?? { points: [], hasGap: true };
+    const points = before.points.filter(point => now - point.at <= GRAPH_MS.max);
+    const hasRate = 'connections' in server.rates, isNew = hasRate && ofServer.some(reading => reading.isNew);
+    if (isNew) points.push({ at: now, rate: server.rates.connections, holders: server.holders.answered.join(), followsGap: before.hasGap });
+    graphs.set(server.name, { points, hasGap: !hasRate || (before.hasGap && !isNew) });
   }
 }
 
@@ -74,7 +82,7 @@ function graph(points, now) {
   const runs = [], moves = [];
   points.forEach((point, nth) => {
     const before = points[nth - 1];
-    if (!before || point.at - before.at > READINGS_APART_MS.max) runs.push([]);
+    if (!before || point.followsGap) runs.push([]);
     if (before && before.holders !== point.holders) moves.push(`M${x((before.at + point.at) / 2)},0V100`);
     runs.at(-1).push(point);
   });
@@ -85,7 +93,7 @@ function graph(points, now) {
     shape('path', { class: 'curve', d: runs.map(curve).join('') }),
     shape('path', { class: 'move', d: moves.join('') }));
   const age = shownMs < 120e3 ? `${Math.round(shownMs / 1000)} s` : length(shownMs);
-  return div('graph', picture, div('scale', span('', `${age} ago`),
-    span('', points.length > 0 && `peak ${perSecond(peak)}/s`, moves.length > 0 && ' · dashed: new holder'), span('', 'now')));
+  return div('graph', picture, div('scale', span('', `${age} ago`), span('', points.length > 0 && `peak ${perSecond(peak)}/s`), span('', 'now')),
+    moves.length > 0 && div('legend', 'dashed: new holder'));
 }
 
