@@ -18,6 +18,9 @@ const TTL_MIN: Duration = Duration::from_millis(30);
 /// A longer ttl is taken for a mistake: a failover and a return to a shorter ttl each last a ttl.
 const TTL_MAX: Duration = Duration::from_secs(600);
 
+/// A long ttl spaces the renewals no further than this, because they also test the paths.
+const SPACED_MAX: Duration = Duration::from_millis(500);
+
 /// While the renewals show no fault, the leader sends heartbeats this often, and members repeat an
 /// unchanged report this often.
 pub const IDLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -152,6 +155,19 @@ impl Timing {
     #[must_use]
     pub fn round_interval(&self) -> Duration {
         self.idle_heartbeat.unwrap_or(self.heartbeat)
+    }
+
+    /// The interval between a holder's renewals while they are answered: a tenth of a long ttl.
+    #[must_use]
+    pub fn holder_interval(&self) -> Duration {
+        self.renew_interval.max((self.ttl / 10).min(SPACED_MAX))
+    }
+
+    /// The longest interval between the renewals of a member that holds no lease. Unless the ttl is short,
+    /// it leaves room for two of a holder's, so that the member can renew with every second promise.
+    #[must_use]
+    pub fn standby_interval(&self) -> Duration {
+        (self.holder_interval().saturating_mul(9) / 4).min(self.ttl.saturating_mul(2) / 5)
     }
 
     /// How often a member that holds no lease reports to the leader, unless it is

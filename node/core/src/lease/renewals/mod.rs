@@ -150,6 +150,7 @@ impl Renewals {
             self.detector.handle_deaf(from, is_deaf, now);
             self.detector.handle_last_heard(&renewal.last_heard, now);
             self.voter.promise(from, now);
+            self.is_urgent |= self.renews_with_promise(from, now);
             self.contacts.handle_message(from, now);
             self.contacts.handle_index(from, renewal.applied, self.state.applied, now);
             let unmoved = self.outdated.remove(&from).filter(|(at, _)| *at == renewal.applied);
@@ -181,7 +182,7 @@ impl Renewals {
         self.update_detector(now);
         let was_paused = now.since(self.last_sent.id.sent) > self.timing.ttl / 2;
         if was_paused {
-            let heard_again_by = now.after(self.timing.renew_interval);
+            let heard_again_by = now.after(self.timing.holder_interval());
             self.detector.handle_own_pause(self.last_sent.id.sent..heard_again_by);
         }
         let mut suspects = self.detector.suspects(self.state.members.keys().copied(), now);
@@ -313,22 +314,29 @@ impl Renewals {
         (self.latest_grants.get(&self.node).map(|(epoch, _)| *epoch), revoked, self.timing)
     }
 
+    /// A standby sends its renewal with its last promise to a holder before that renewal is due. So
+    /// neither member wakes up for it.
+    fn renews_with_promise(&self, to: NodeId, now: BootNanos) -> bool {
+        let holds = |node| self.latest_grants.contains_key(&node);
+        let due = self.last_sent.id.sent.after(self.timing.standby_interval());
+        holds(to) && !holds(self.node) && now.after(self.timing.holder_interval()) > due
+    }
+
     fn is_answered(&self) -> bool {
         self.renewer.renewed_at(&self.state) >= Some(self.last_sent.id.sent)
     }
 
     fn next_renewal(&self) -> BootNanos {
-        let Timing { ttl, renew_interval, .. } = self.timing;
         let sent = self.last_sent.id.sent;
         sent.after(if self.is_urgent {
             // The send time identifies a renewal, so it must differ.
             Duration::from_nanos(1)
         } else if !self.is_answered() || !self.may_act() {
-            renew_interval / 2
+            self.timing.renew_interval / 2
         } else if self.latest_grants.contains_key(&self.node) {
-            renew_interval
+            self.timing.holder_interval()
         } else {
-            self.timing.report_interval().min(ttl / 3)
+            self.timing.standby_interval()
         })
     }
 }

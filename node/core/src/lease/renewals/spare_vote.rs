@@ -26,8 +26,8 @@ impl Renewals {
         let heard = self.detector.last_good(peer).max(self.renewing_since);
         let answered = self.renewer.renewed_at(&self.state).unwrap_or_default();
         let holds = self.latest_grants.contains_key(&self.node);
-        // A standby's last answer may be a third of a ttl older than the fault.
-        let patience = if holds { ttl / 2 } else { ttl + ttl / 3 };
+        // A standby's last answer may be one of its intervals older than the fault.
+        let patience = if holds { ttl / 2 } else { ttl + self.timing.standby_interval() };
         Some(answered.max(self.renewing_since).after(patience).min(heard.after(ttl)))
     }
 }

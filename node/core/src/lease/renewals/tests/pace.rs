@@ -51,11 +51,40 @@ fn grant(renewals: &mut Renewals, now: BootNanos) {
 }
 
 #[test]
-fn a_node_that_holds_nothing_renews_half_as_often() {
+fn a_node_that_holds_nothing_renews_less_than_half_as_often() {
     let mut renewals = renewed();
-    assert_eq!(renewals.poll_timeout(at(1000)), at(1300));
-    assert_eq!(renewals.poll_renewal(true, at(1299)), None);
-    renew(&mut renewals, at(1300));
+    assert_eq!(renewals.poll_renewal(true, at(1337)), None);
+    renew(&mut renewals, at(1338));
+}
+
+#[test]
+fn a_standby_renews_with_every_second_promise_to_a_holder() {
+    let mut renewals = renewed();
+    let mut state = State { applied: 7, ..State::clone(renewals.state()) };
+    state.members.insert(VOTER, state.members[&NODE].clone());
+    state
+        .leases
+        .insert(GroupId(1), Lease { holder: Some(VOTER), epoch: Epoch(7), ..Lease::default() });
+    renewals.handle_applied(Arc::new(state), at(1000));
+    let renews = [1150, 1300, 1450, 1600].map(|ms| {
+        let id = RenewalId { incarnation: 1, sent: at(ms) };
+        let renewal = Renewal { id, applied: 7, is_well: true, ..Renewal::default() };
+        renewals.handle_renewal(VOTER, &renewal, at(ms)).unwrap();
+        let is_due = renewals.poll_timeout(at(ms)) <= at(ms);
+        is_due.then(|| renew(&mut renewals, at(ms))).is_some()
+    });
+    assert_eq!(renews, [false, true, false, true]);
+}
+
+#[test]
+fn a_long_ttl_spaces_a_holders_renewals() {
+    let interval = |ms| Timing::with_ttl(Duration::from_millis(ms)).unwrap().holder_interval();
+    let intervals = [560, 1000, 3000, 5900, 60_000].map(|ttl| interval(ttl).as_millis());
+    assert_eq!(intervals, [100, 100, 300, 500, 1000]);
+    for timing in Profile::ALL.map(Timing::profile) {
+        assert_eq!(timing.holder_interval(), timing.renew_interval);
+        assert!(timing.standby_interval() < timing.ttl / 2, "a longer silence counts as a pause");
+    }
 }
 
 #[test]
@@ -79,11 +108,11 @@ fn two_renewals_never_share_an_instant() {
 #[test]
 fn a_renewal_without_a_promise_that_counts_is_repeated_soon_but_not_at_once() {
     let mut renewals = renewed();
-    let renewal = renewals.poll_renewal(true, at(1300)).unwrap().id;
-    assert_eq!(renewals.poll_timeout(at(1300)), at(1375));
+    let renewal = renewals.poll_renewal(true, at(1340)).unwrap().id;
+    assert_eq!(renewals.poll_timeout(at(1340)), at(1415));
     let ahead = Promise { renewal, must_know: 8, ..Promise::default() };
-    renewals.handle_promise(VOTER, &ahead, at(1310));
-    assert_eq!(renewals.poll_timeout(at(1310)), at(1375));
+    renewals.handle_promise(VOTER, &ahead, at(1350));
+    assert_eq!(renewals.poll_timeout(at(1350)), at(1415));
     assert_eq!(renewals.deadline(), at(1980));
 }
 

@@ -30,7 +30,7 @@ pub enum Need {
 /// The shortest time from the start of a hang until the lease can move. In the worst case the hang
 /// starts just before a renewal is due.
 fn limit(timing: &Timing) -> Duration {
-    timing.ttl.saturating_sub(timing.renew_interval)
+    timing.ttl.saturating_sub(timing.holder_interval())
 }
 
 /// Whether the watchdog timeout that was set for the timing `prepared` is also short enough for the
