@@ -132,6 +132,12 @@ pub enum Ending {
 }
 
 impl Service {
+    /// What a message calls the service with this key.
+    #[must_use]
+    pub fn name(&self, key: Key) -> String {
+        key.name(self.port_set.as_ref())
+    }
+
     /// Makes this a standby's service. Only the holder's checks may end connections or hide
     /// refusals.
     pub fn stand_by(&mut self) {
@@ -180,6 +186,17 @@ impl Key {
             },
             ServiceMatch::Fwmark { mark, family } => Self::Fwmark { mark, family },
         }
+    }
+
+    /// What a message calls the service with this key. The mark of a port set means nothing to an
+    /// operator, so such a service is called by its first port and protocol, as `status` calls it.
+    #[must_use]
+    pub fn name(self, port_set: Option<&PortSet>) -> String {
+        let first = port_set.and_then(|set| {
+            let address = SocketAddr::new(set.address, set.ports.first()?.first);
+            Some(leasehold_model::Service::Address(address).name(*set.protocols.first()?))
+        });
+        first.unwrap_or_else(|| self.to_string())
     }
 
     /// The protocols of the service with this key. An operator's firewall mark may stand for any.

@@ -14,9 +14,10 @@ pub(super) struct ErrorLog {
 }
 
 impl ErrorLog {
-    pub(super) fn handle_failures(&mut self, failures: Failures) {
+    pub(super) fn handle_failures(&mut self, table: &Table, failures: Failures) {
         for (key, why) in failures.iter().filter(|(key, why)| self.failures.get(key) != Some(why)) {
-            tracing::error!("{key} can't be served: {why}");
+            let name = key.name(table.get(key).and_then(|service| service.port_set.as_ref()));
+            tracing::error!("{name} can't be served: {why}");
         }
         self.failures = failures;
     }
@@ -39,6 +40,9 @@ impl ErrorLog {
 
 /// The first failure of each group.
 pub(super) fn by_group(table: &Table, failures: &Failures) -> BTreeMap<GroupId, String> {
-    let named = |(key, why)| Some((table.get(key)?.group, format!("{key}: {why}")));
+    let named = |(key, why)| {
+        let service = table.get(key)?;
+        Some((service.group, format!("{}: {why}", service.name(*key))))
+    };
     failures.iter().rev().filter_map(named).collect()
 }

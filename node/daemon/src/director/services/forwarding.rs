@@ -91,7 +91,10 @@ impl Forwarding {
             })
         };
         Problem {
-            reason: format!("{key}: the connections that NAT forwards get no replies"),
+            reason: format!(
+                "{}: the connections that NAT forwards get no replies",
+                service.name(key)
+            ),
             remedy,
         }
     }
@@ -120,7 +123,8 @@ impl Forwarding {
     ) -> Option<String> {
         let key = Key::new(entrance, server);
         let obstacle = self.obstacles.get(&key.family())?;
-        has_nat(server).then(|| format!("{key}: NAT needs packet forwarding, but {obstacle}"))
+        let name = key.name(server.port_set().as_ref());
+        has_nat(server).then(|| format!("{name}: NAT needs packet forwarding, but {obstacle}"))
     }
 }
 

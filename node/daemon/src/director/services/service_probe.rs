@@ -78,7 +78,7 @@ impl ServiceProbes {
         self.probe_unverified(&table);
         let failure = |(key, service): (&Key, &Service)| {
             let why = self.results.get(&Kind::of(key, service))?.as_ref()?;
-            Some((service.group, format!("{key}: {why}")))
+            Some((service.group, format!("{}: {why}", service.name(*key))))
         };
         self.groups = table.iter().filter_map(failure).collect();
     }

@@ -214,7 +214,7 @@ impl VirtualServers {
             && !(self.is_ipvs() && Connections::are_kept(state)
                 || self.journal.has(Owned::SyncDaemon));
         let failures = if is_idle {
-            self.log.handle_failures(Failures::new());
+            self.log.handle_failures(&self.table, Failures::new());
             self.log.handle_global_error(None);
             self.loads.send_replace(Loads::default());
             BTreeMap::new()
@@ -251,7 +251,7 @@ impl VirtualServers {
                 self.loads.send_replace(Arc::new(loads));
                 self.log.handle_global_error(None);
                 let groups = by_group(&self.table, &failures);
-                self.log.handle_failures(failures);
+                self.log.handle_failures(&self.table, failures);
                 groups
             }
             Err(error) => {
