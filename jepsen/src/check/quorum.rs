@@ -1,9 +1,8 @@
 //! Checks that a director stops replying soon after it loses its quorum.
 //!
 //! A lease ends `ttl` after its renewal was sent, on the holder's clock. For a renewal, the holder
-//! must reach a leader, and that leader must reach a majority. A director cut off from every
-//! possible leader must therefore stop answering within `ttl * (1 + drift)`, plus the observer's
-//! error.
+//! must reach a majority of the voters. A director that is cut off from them must therefore stop
+//! answering within `ttl * (1 + drift)`, plus the observer's error.
 //!
 //! Only confirmed faults count. A reply counts only if its probe was sent after that limit, and the
 //! reply arrived before the heal began.

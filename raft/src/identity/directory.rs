@@ -12,7 +12,6 @@
 //! attachments.json  the cloud addresses that were last seen on this director
 //! arbiter.json   a digest of the arbiter's setting that has passed the test
 //! connections.json  the clients to tickle, from a clean stop until the next start
-//! balanced.json  the same for the clients of real servers
 //! outages.json   when the running outages began
 //! served.json    the VIPs that this director has seen the cluster hold, since `remove-fence`
 //! store/         Raft's log, vote and snapshots

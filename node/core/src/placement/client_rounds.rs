@@ -1,4 +1,5 @@
-//! Gives each director a turn while a group's client check fails. The specification has the rules.
+//! Gives each director a turn while a group's client check fails.
+//! docs/reference/placement.md has the rules.
 //!
 //! Placement reads the group's [`ClientRecord`], and has no timer of its own for it. The leader
 //! advances the records with [`review_client_records`], and commits a change before it acts on it.

@@ -4,7 +4,7 @@
 //! the last [`Placement::wake`] is due. Decisions become log entries, which have no effect if the
 //! lease has changed in the meantime.
 //!
-//! docs/contributors/SPECIFICATION.md has the rules. The code has three steps:
+//! docs/reference/placement.md has the rules. The code has three steps:
 //!
 //! 1. [`Comparison`] weighs each director's conditions, and gives it a rank for each group.
 //! 2. `decide.rs` reads the ranks, and rules for each group that it moves, waits or stays, and why.

@@ -1,4 +1,4 @@
-//! The codes of conditions. Their names are a stable interface, and the specification lists them.
+//! The codes of conditions. Their names are a stable interface, and reference/problems.md lists them.
 
 use serde::{Deserialize, Serialize};
 

@@ -114,9 +114,9 @@ impl Copies {
     /// Otherwise the entries of connections that close elsewhere would stay for days.
     pub(super) fn erase_later(&mut self, group: GroupId, now: BootNanos) {
         let due = now.after(ERASED_AFTER);
-        self.upkeep.erase_closed_copies(group, due);
         // An earlier erasure would take these entries with it too soon.
         self.upkeep.erasures.entry(group).and_modify(|erasure| erasure.due = due);
+        self.upkeep.erase_closed_copies(group, due);
         let all = self.store.after(group, None).map(|stored| stored.record);
         for record in all.filter(|it| it.state != State::Lost) {
             self.upkeep.erase_unless_own(&self.scope, group, &record, due);
