@@ -8,14 +8,17 @@ use std::time::Duration;
 
 use leasehold_dataplane_core::service::Health;
 use leasehold_model::{
-    BootNanos, Check, Code, Condition, Config, Down, DownReason, RealName, RealServer, ServerKey,
-    Severity, VirtualServer,
+    BootNanos, Check, Code, Condition, Config, Down, DownReason, Overrides, RealName, RealServer,
+    ServerKey, Severity, VirtualServer,
 };
 use leasehold_raft_core::state::State;
 
 use super::Fact;
 use crate::observability::real_servers::is_unused;
 use crate::placement::timers::{AGREES_WITHIN, CHECKED_WITHIN, time_to_blame};
+
+/// The remedy for too few real servers, if an operator has taken some out.
+const ENABLE: &str = "put a drained or disabled real server back with `leasehold rs enable`, see `leasehold rs list`";
 
 #[derive(Debug, Default)]
 pub struct RealServerSummary {
@@ -84,7 +87,7 @@ impl RealServerSummary {
             summary(&excerpt, &health, why, |name, real| is_unused(state, new, name, Some(real)));
         let fact = Fact::RealServers {
             down: Down { is_incomplete, ..down },
-            too_few: self.conditions(&config, new, now),
+            too_few: self.conditions(state, new, now),
         };
         (self.health, self.config) = (health, config);
         fact
@@ -101,7 +104,7 @@ impl RealServerSummary {
     /// virtual server never hides another in its text.
     fn conditions(
         &self,
-        config: &Config,
+        State { config, overrides, .. }: &State,
         new: &BTreeSet<ServerKey>,
         now: BootNanos,
     ) -> BTreeMap<String, Condition> {
@@ -113,7 +116,8 @@ impl RealServerSummary {
         };
         let mut worst = BTreeMap::new();
         for server in keys.filter_map(|key| config.virtual_servers.get(key)) {
-            let condition = self.condition(server, now).expected_if(new.contains(&server.key()));
+            let condition =
+                self.condition(server, overrides, now).expected_if(new.contains(&server.key()));
             let instances = index.get_or_init(|| config.vip_index()).of_server(server);
             for instance in instances.into_iter().filter_map(|(_, name)| name) {
                 let severity = worst.entry(instance).or_insert(condition.severity);
@@ -128,7 +132,12 @@ impl RealServerSummary {
         all
     }
 
-    fn condition(&self, server: &VirtualServer, now: BootNanos) -> Condition {
+    fn condition(
+        &self,
+        server: &VirtualServer,
+        overrides: &Overrides,
+        now: BootNanos,
+    ) -> Condition {
         let Some(confirmed_at) = self.confirmed_at.get(&server.key()) else {
             let why = format!("{} now has enough real servers", server.name());
             return Condition::new(Code::RealServersRecovered, why);
@@ -140,7 +149,12 @@ impl RealServerSummary {
             false => Severity::Warning,
         };
         let why = format!("{} has too few real servers", server.name());
-        Condition::new(Code::TooFewRealServers, why).with_severity(severity)
+        let condition = Condition::new(Code::TooFewRealServers, why).with_severity(severity);
+        let mut own = overrides.range(RealName::all_of(&server.key()));
+        match own.any(|(_, word)| word.takes_out_of_service()) {
+            true => condition.with_remedy(ENABLE),
+            false => condition,
+        }
     }
 }
 
@@ -212,7 +226,7 @@ fn short(mut why: String) -> String {
 #[cfg(test)]
 mod tests {
     use leasehold_dataplane_core::service::{Findings, Verdict};
-    use leasehold_model::{CheckKind, Instance, Overrides, PoolCheck, Protocol, Service};
+    use leasehold_model::{CheckKind, Instance, Override, PoolCheck, Protocol, Service};
 
     use super::*;
 
@@ -265,6 +279,26 @@ mod tests {
         // The larger report may have one more digit in each port number.
         assert!(many <= some + Down::NAMED_MAX, "{many} bytes, and {some} for a tenth of them");
         assert!(many < 64 * 1024, "{many} bytes");
+    }
+
+    #[test]
+    fn the_remedy_for_a_drained_pool_is_to_enable_a_server() {
+        let mut config = config(1, 1);
+        config.instances.insert("web".to_owned(), Instance::new(1, "eth0"));
+        let server = config.virtual_servers.iter().next().unwrap();
+        let drained = (RealName::new(server, server.real_servers[0].address), Override::Drain);
+        let text = |overrides: Overrides| {
+            let (config, overrides) = (Arc::new(config.clone()), Arc::new(overrides));
+            let (health, state) =
+                (all_down(&config), State { config, overrides, ..State::default() });
+            let mut summary = RealServerSummary::default();
+            let fact =
+                summary.handle_health((&state, &BTreeSet::new()), health, |_| None, BootNanos(1));
+            let Fact::RealServers { too_few, .. } = fact else { panic!("{fact:?}") };
+            too_few["web"].text()
+        };
+        assert!(text([drained].into()).contains("`leasehold rs enable`"));
+        assert!(!text(Overrides::new()).contains("enable"));
     }
 
     #[test]
