@@ -32,6 +32,9 @@ pub trait Host {
     /// Whether the machine was suspended since the last call.
     fn was_suspended(&mut self) -> bool;
 
+    /// Cancelling this loses nothing.
+    fn sleep_until(&mut self, due: BootNanos) -> impl Future<Output = ()>;
+
     /// Records how late the timer fired.
     fn woke_late(&mut self, late: Duration);
 }
@@ -148,7 +151,7 @@ impl<H: Host, D: Datagrams> Holding<'_, H, D> {
                     self.member.handle_handed_over(serial, boot_now());
                 }
                 first = self.inputs.to_voters.receive() => self.handle_messages(first),
-                () = tokio::time::sleep(due.since(boot_now())) => {
+                () = self.host.sleep_until(due) => {
                     self.host.woke_late(boot_now().since(due));
                     self.check_clock();
                     self.member.handle_timeout(boot_now());

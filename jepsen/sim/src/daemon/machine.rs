@@ -165,6 +165,10 @@ impl Host for Machine {
         false
     }
 
+    async fn sleep_until(&mut self, due: BootNanos) {
+        tokio::time::sleep(due.since(boot_now())).await;
+    }
+
     fn woke_late(&mut self, _: Duration) {}
 }
 

@@ -21,6 +21,7 @@ use leasehold_raft::state::State;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
+use crate::support::timer::Ticker;
 use crate::support::wake;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -60,6 +61,7 @@ async fn watch(Inputs { is_director, state, report, figures }: Inputs) {
     let mut raise = is_director.then(Raise::default);
     let mut scans = FuturesUnordered::new();
     let mut reported = Vec::new();
+    let mut polls = Ticker::new(POLL_INTERVAL);
     loop {
         let state = state.borrow().clone();
         let now = boot_now();
@@ -85,7 +87,7 @@ async fn watch(Inputs { is_director, state, report, figures }: Inputs) {
         wake::if_changed(&figures, Figures { conntrack: capacity.usage(), ports });
         tokio::select! {
             Some(Ok(scan)) = scans.next() => capacity.handle_scan(scan, boot_now()),
-            () = wake::at_next_poll(POLL_INTERVAL) => {}
+            () = polls.tick() => {}
         }
     }
 }

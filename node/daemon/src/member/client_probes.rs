@@ -24,9 +24,10 @@ use leasehold_node_lease::ReportSender;
 use leasehold_raft::lease::Timing;
 use leasehold_raft::state::State;
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::support::priority;
+use crate::support::timer::Ticker;
 
 /// The number of checks that a preflight runs at once.
 const PREFLIGHT_CONCURRENCY: usize = 32;
@@ -54,13 +55,12 @@ pub(crate) async fn run(Inputs { node, timing, state, liveness, sources, pace, r
     let client = Client { addresses: &addresses, sources: &sources };
     let mut probes = ClientProbes::default();
     let mut running = FuturesUnordered::new();
-    let mut rounds = interval(CLIENT_ROUND);
-    rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut rounds = Ticker::new(CLIENT_ROUND);
     loop {
         loop {
             tokio::select! {
                 Some((probe, outcome)) = running.next() => probes.handle_outcome(&probe, outcome),
-                _ = rounds.tick() => break,
+                () = rounds.tick() => break,
             }
         }
         let state = state.borrow().clone();

@@ -8,6 +8,7 @@ use leasehold_node_lease::ReportSender;
 use leasehold_raft::store::DiskReserve;
 
 use crate::support::thread;
+use crate::support::timer::Ticker;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -15,14 +16,15 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) fn watch(store: &Path, report: ReportSender) -> anyhow::Result<()> {
     let reserve = DiskReserve::open(store)?;
     thread::spawn("disk-reserve", move || async move {
+        let mut polls = Ticker::new(POLL_INTERVAL);
         loop {
+            polls.tick().await;
             let full = reserve.top_up().unwrap_or_else(|error| {
                 Some(format!("cannot reserve space for the Raft log: {error}"))
             });
             if report.send(Fact::DiskFull(full.clone())) {
                 log_change(full.as_deref());
             }
-            tokio::time::sleep(POLL_INTERVAL).await;
         }
     })?;
     Ok(())

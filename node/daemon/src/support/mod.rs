@@ -16,6 +16,7 @@ pub mod signals;
 pub mod status;
 pub mod sys;
 pub(crate) mod thread;
+pub(crate) mod timer;
 pub mod utc;
 pub(crate) mod wake;
 

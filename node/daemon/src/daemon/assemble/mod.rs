@@ -263,6 +263,7 @@ impl Daemon {
             lateness: channels.lateness.writer(),
             suspends: lease::Suspends::new(),
             load: priority::Load::default(),
+            timer: None,
         };
         let inputs = holding::Inputs {
             state: raft.state(),

@@ -43,10 +43,10 @@ use leasehold_raft::clock::boot_now;
 use leasehold_raft::lease::Timing;
 use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{MissedTickBehavior, interval};
 
 use crate::member::datagrams::LinkPaths;
 use crate::support::paced::Paced;
+use crate::support::timer::Ticker;
 use crate::support::wake;
 use client_routes::{KnownNetwork, Needs};
 use firewall::FirewallCheck;
@@ -169,12 +169,11 @@ struct ConnectivityThread {
 
 impl ConnectivityThread {
     async fn run(&mut self) {
-        let mut rounds = interval(HELLO_INTERVAL);
         // Don't catch up on missed rounds: the other directors would appear to have missed hellos.
-        rounds.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut rounds = Ticker::new(HELLO_INTERVAL);
         while !self.inputs.report.borrow().stopping {
             let outcome = tokio::select! {
-                _ = rounds.tick() => self.round().await,
+                () = rounds.tick() => self.round().await,
                 () = wake::at_boot(self.probes.poll_timeout()) => {
                     self.send_delayed_probes();
                     continue;

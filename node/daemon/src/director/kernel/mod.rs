@@ -48,6 +48,7 @@ use tokio::sync::{mpsc, watch};
 
 use crate::member::events::Reporter;
 use crate::support::thread::die;
+use crate::support::timer::Ticker;
 use crate::support::wake;
 use ability::Ability;
 use address_conflicts::AddressConflicts;
@@ -169,11 +170,9 @@ impl KernelThread {
 
     async fn run(&mut self) -> anyhow::Result<()> {
         let mut changes = Watch::open()?;
-        let mut tick = tokio::time::interval(TICK);
-        tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut tick = Ticker::new(TICK);
         let mut brief = tokio::time::Instant::now();
-        let mut scan = tokio::time::interval(SCAN_INTERVAL);
-        scan.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut scan = Ticker::new(SCAN_INTERVAL);
         let mut pending = PendingWork::default();
         self.send_first_reports().await?;
         loop {
@@ -187,7 +186,7 @@ impl KernelThread {
                     // Count from the end of the refresh, or slow refreshes would starve other work.
                     brief = tokio::time::Instant::now() + self.short_lifetime() / routed::REFRESHES;
                 }
-                _ = tick.tick() => {
+                () = tick.tick() => {
                     if self.update_timing() {
                         brief = tokio::time::Instant::now();
                     }
@@ -220,7 +219,7 @@ impl KernelThread {
                 () = wake::at_boot(self.ability.probes.poll_timeout()) => {
                     self.run_bind_probes().await?;
                 }
-                _ = scan.tick() => {
+                () = scan.tick() => {
                     self.checks.scan_for_other_fences();
                     self.conflicts.probe_next(&self.links);
                 }

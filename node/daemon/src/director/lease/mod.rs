@@ -23,6 +23,7 @@ use crate::director::guard;
 use crate::director::guard::pipe::GuardPipe;
 use crate::member::datagrams::Sockets;
 use crate::support::priority;
+use crate::support::timer::Timer;
 
 pub(crate) use lateness::{BUCKETS_US, Lateness};
 pub(crate) use suspend::Suspends;
@@ -44,6 +45,8 @@ pub(crate) struct Machine {
     pub(crate) lateness: watch::Sender<Lateness>,
     pub(crate) suspends: Suspends,
     pub(crate) load: priority::Load,
+    /// Opened at the first sleep, because it belongs to the runtime that opens it.
+    pub(crate) timer: Option<Timer>,
 }
 
 /// Runs until it is ordered to stop.
@@ -99,6 +102,10 @@ impl Host for Machine {
     fn was_suspended(&mut self) -> bool {
         let slept = self.suspends.check();
         slept.inspect(|slept| tracing::warn!(?slept, "this host was suspended")).is_some()
+    }
+
+    async fn sleep_until(&mut self, due: BootNanos) {
+        self.timer.get_or_insert_with(Timer::new).at(due).await;
     }
 
     fn woke_late(&mut self, late: Duration) {

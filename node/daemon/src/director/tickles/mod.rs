@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use leasehold_dataplane::connections::tickle;
 use leasehold_dataplane::fence::boot_now;
-use leasehold_model::BootNanos;
 use leasehold_node_core::host::tickles::{ByVip, Tickles, Version};
 use leasehold_node_core::lease::member::Desired;
 use leasehold_raft::network::Channels;
@@ -20,6 +19,7 @@ use leasehold_raft::state::State;
 use tokio::sync::{mpsc, watch};
 
 use crate::director::holding::Holding;
+use crate::support::timer::Ticker;
 use crate::support::{priority, wake};
 use exchange::{ListSender, ReceivedLists};
 use scanner::Scanner;
@@ -53,7 +53,6 @@ pub(crate) async fn run(inputs: Inputs) {
         scanner: Scanner::default(),
         inputs,
         tickles,
-        next_tick: boot_now(),
     };
     tickler.update_leases();
     tickler.run().await;
@@ -66,11 +65,11 @@ struct Tickler {
     sender: ListSender,
     scanner: Scanner,
     tickles: Tickles,
-    next_tick: BootNanos,
 }
 
 impl Tickler {
     async fn run(&mut self) {
+        let mut ticks = Ticker::new(TICK);
         loop {
             tokio::select! {
                 biased;
@@ -93,8 +92,7 @@ impl Tickler {
                         self.send_changes();
                     }
                 }
-                () = wake::at_boot(Some(self.next_tick)) => {
-                    self.next_tick = boot_now().next_multiple_of(TICK);
+                () = ticks.tick() => {
                     self.follow_log();
                     self.tickles.handle_tick(boot_now());
                     self.scanner.scan_if_due(&mut self.tickles);

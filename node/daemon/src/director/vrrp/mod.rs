@@ -14,6 +14,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::OptionFuture;
 use leasehold_dataplane::fence::boot_now;
 use leasehold_dataplane::host::links::Link;
 use leasehold_dataplane::link::pace::Pace;
@@ -34,6 +35,7 @@ use tokio::task::JoinSet;
 
 use crate::director::adverts::{AdvertParams, Farewells, Sources};
 use crate::support::paced::Paced;
+use crate::support::timer::Timer;
 use crate::support::wake;
 use leases::Seen;
 use routers::{Instance, Routers};
@@ -148,6 +150,7 @@ impl BuiltFrom {
 
 impl VrrpThread {
     async fn run(&mut self) {
+        let mut timer = Timer::new();
         self.reconcile();
         loop {
             let report_at = self.reported_at.map(|at| at.after(REPORT_INTERVAL));
@@ -176,7 +179,7 @@ impl VrrpThread {
                 }
                 // Ignore a closed channel: the kernel thread ends before the vrrp thread.
                 Ok(()) = self.inputs.claims.changed() => self.handle_leases(),
-                () = wake::at_boot(due) => {
+                Some(()) = OptionFuture::from(due.map(|due| timer.at(due))) => {
                     self.routers.handle_timeout(boot_now());
                     self.carry_out();
                 }
