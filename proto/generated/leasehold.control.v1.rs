@@ -30,6 +30,9 @@ pub struct StatusRequest {
     /// holders in this way.
     #[prost(bool, tag = "3")]
     pub served_only: bool,
+    /// Leave `virtual_servers` empty. The reply then does not grow with the real servers.
+    #[prost(bool, tag = "4")]
+    pub without_virtual_servers: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StatusResponse {
@@ -59,6 +62,9 @@ pub struct CountConnectionsRequest {
     /// Leave `open` at 0, which spares the holder a reading of its connection table.
     #[prost(bool, tag = "4")]
     pub skip_count: bool,
+    /// As in `OverrideRealServerRequest`.
+    #[prost(string, repeated, tag = "5")]
+    pub hosts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CountConnectionsResponse {
@@ -86,8 +92,11 @@ pub struct ExplainRequest {
     /// The name of an instance.
     #[prost(string, tag = "1")]
     pub instance: ::prost::alloc::string::String,
+    /// More instances, which take little more time than one.
+    #[prost(string, repeated, tag = "2")]
+    pub further: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExplainResponse {
     /// The holder, the eligible directors, and why the others are not eligible.
     #[prost(string, tag = "1")]
@@ -95,6 +104,9 @@ pub struct ExplainResponse {
     /// The same as human-readable text.
     #[prost(string, tag = "2")]
     pub text: ::prost::alloc::string::String,
+    /// For the first few of the request's `further`, up to 127. Ask again for the others.
+    #[prost(message, repeated, tag = "3")]
+    pub further: ::prost::alloc::vec::Vec<ExplainResponse>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EventsRequest {
@@ -185,6 +197,9 @@ pub struct ExportRequest {
     /// The revision to export. The default is the current revision.
     #[prost(uint64, optional, tag = "2")]
     pub revision: ::core::option::Option<u64>,
+    /// A caller without the role `administer` is not refused, but gets the document without secrets.
+    #[prost(bool, tag = "3")]
+    pub may_hide_secrets: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExportResponse {
@@ -200,6 +215,9 @@ pub struct ExportResponse {
     /// The current members, timing and quorum, as the \[cluster\] section of a cluster file.
     #[prost(string, tag = "4")]
     pub cluster_section: ::prost::alloc::string::String,
+    /// `toml` has "(hidden)" in place of each value that may be secret, so it can't be applied.
+    #[prost(bool, tag = "5")]
+    pub hides_secrets: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ApplyRequest {
@@ -213,7 +231,8 @@ pub struct ApplyRequest {
     /// If set, the call fails with ABORTED unless this is the current revision.
     #[prost(uint64, optional, tag = "2")]
     pub if_revision: ::core::option::Option<u64>,
-    /// Check the document and change nothing.
+    /// Check the document and change nothing. Every role may do that. For a caller without the role
+    /// `administer`, the directors do not try the change, and the plan neither shows nor compares secrets.
     #[prost(bool, tag = "3")]
     pub dry_run: bool,
     /// The reason for the change: at most 1024 bytes.
@@ -597,6 +616,10 @@ pub struct OverrideRealServerRequest {
     /// As in `ApplyRequest`.
     #[prost(string, tag = "5")]
     pub author: ::prost::alloc::string::String,
+    /// Instead of `virtual_server` and `real_server`: addresses, with or without a port. The call then
+    /// acts on every real server that has one of them, in all virtual servers and as one change.
+    #[prost(string, repeated, tag = "6")]
+    pub hosts: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Nested message and enum types in `OverrideRealServerRequest`.
 pub mod override_real_server_request {
@@ -622,6 +645,8 @@ pub mod override_real_server_request {
         Disable = 3,
         /// Force `weight`.
         Weight = 4,
+        /// End a drain: reset the connections that are still open. Refused unless the server is drained.
+        Reset = 5,
     }
     impl Word {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -635,6 +660,7 @@ pub mod override_real_server_request {
                 Self::Drain => "DRAIN",
                 Self::Disable => "DISABLE",
                 Self::Weight => "WEIGHT",
+                Self::Reset => "RESET",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -645,6 +671,7 @@ pub mod override_real_server_request {
                 "DRAIN" => Some(Self::Drain),
                 "DISABLE" => Some(Self::Disable),
                 "WEIGHT" => Some(Self::Weight),
+                "RESET" => Some(Self::Reset),
                 _ => None,
             }
         }

@@ -156,7 +156,7 @@ impl Client {
         self.shared.recorder.invoke(self.me, f(None))?;
         let asked = async {
             let mut client = connect(&member.data_dir).await?;
-            let request = ExportRequest { local, revision: None };
+            let request = ExportRequest { local, ..ExportRequest::default() };
             answered(client.export(request)).await
         };
         let read = match asked.await {

@@ -234,6 +234,9 @@ pub(crate) enum Rs {
     /// Add a real server to a virtual server.
     Add(AddRealServer),
     /// Change settings of a real server.
+    ///
+    /// This changes the configuration, so the history and backups have it. For a passing change of
+    /// the weight, use `rs weight`.
     Set(SetRealServer),
     /// Remove a real server, after its connections have drained.
     #[command(visible_alias = "remove")]
@@ -248,6 +251,7 @@ pub(crate) enum Rs {
         json: bool,
     },
     /// Stop sending new connections to a real server; existing connections continue.
+    #[command(override_usage = named_usage("drain"))]
     Drain {
         #[command(flatten)]
         named: Named,
@@ -258,13 +262,19 @@ pub(crate) enum Rs {
         #[arg(long, default_value = "60s", value_name = "DURATION", requires = "wait")]
         #[arg(value_parser = super::node::duration)]
         timeout: std::time::Duration,
+        /// With --wait: when the time is over, do not fail, but reset the connections that are
+        /// still open.
+        #[arg(long, requires = "wait")]
+        reset: bool,
     },
     /// Treat a real server as down, even if its checks pass.
+    #[command(override_usage = named_usage("disable"))]
     Disable(Named),
     /// Remove the override that `drain`, `disable` or `weight` set.
     ///
     /// A server that was drained or disabled is checked at once, and gets clients when its checks
     /// have passed.
+    #[command(override_usage = named_usage("enable"))]
     Enable {
         #[command(flatten)]
         named: Named,
@@ -277,22 +287,34 @@ pub(crate) enum Rs {
         timeout: std::time::Duration,
     },
     /// Override the weight of a real server: 0 to 65535.
+    ///
+    /// The override is not in the history or in a backup, and ends with `rs enable`. For a lasting
+    /// change, use `rs set weight=N`.
+    #[command(override_usage = "leasehold rs weight [OPTIONS] <VS> <RS> <N>\n       \
+                                leasehold rs weight [OPTIONS] <ADDRESS>... <N>")]
     Weight {
-        /// The virtual server (named as in `status`), the real server, and the weight.
-        #[arg(required = true, num_args = 3..=5, value_names = ["VS", "RS", "N"])]
+        /// The virtual server (named as in `status`), the real server, and the weight. Addresses
+        /// alone stand for their real servers in all virtual servers.
+        #[arg(required = true, num_args = 2.., value_name = "SERVER")]
         words: Vec<String>,
         #[command(flatten)]
         options: OverrideOptions,
     },
 }
 
-/// A virtual server and a real server. The virtual server may span several arguments, as in `fwmark
-/// 7`.
+fn named_usage(command: &str) -> String {
+    let start = format!("leasehold rs {command} [OPTIONS]");
+    format!("{start} <VS> <RS>\n       {start} <ADDRESS>...")
+}
+
+/// A virtual server and a real server, or only addresses. The virtual server may span several
+/// arguments, as in `fwmark 7`.
 #[derive(Debug, Args)]
 pub(crate) struct Named {
     /// The virtual server (ADDRESS:PORT[/udp|/sctp], fwmark N or group NAME), followed by the real
-    /// server (ADDRESS:PORT).
-    #[arg(required = true, num_args = 2..=4, value_names = ["VS", "RS"])]
+    /// server (ADDRESS:PORT). Or only a real server's address, to act on it in all virtual servers.
+    /// Give both addresses of a server that has IPv4 and IPv6.
+    #[arg(required = true, value_name = "SERVER")]
     pub(crate) words: Vec<String>,
     #[command(flatten)]
     pub(crate) options: OverrideOptions,

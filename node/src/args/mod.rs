@@ -27,8 +27,9 @@ pub(super) use setup::*;
 pub(super) use show::*;
 
 use crate::commands::bfd::Bfd;
+use crate::commands::diff::Diff;
 use crate::commands::recover::Recover;
-use crate::commands::revisions::{Diff, History, Rollback};
+use crate::commands::revisions::{History, Rollback};
 
 pub(crate) const DATA_DIR: &str = "/var/lib/leasehold";
 
@@ -52,9 +53,11 @@ pub(super) struct Arguments {
     #[arg(long, global = true, help_heading = GLOBAL, default_value = DATA_DIR, value_name = "DIR")]
     pub(super) data_dir: PathBuf,
 
-    /// Connect to the member at this address instead of the local daemon.
-    #[arg(long, global = true, help_heading = GLOBAL, value_name = "HOST:PORT", requires = "certificate")]
-    pub(super) connect: Option<String>,
+    /// Connect to this member instead of the local daemon. Of several, separated by commas, the first
+    /// director that has a quorum is used. The default port is 7400.
+    #[arg(long, global = true, help_heading = GLOBAL, value_name = "HOST[:PORT]", requires = "certificate")]
+    #[arg(value_delimiter = ',')]
+    pub(super) connect: Vec<String>,
 
     /// The client certificate for `--connect` (see `leasehold certificate create`).
     #[arg(long, global = true, help_heading = GLOBAL, value_name = "FILE")]

@@ -13,7 +13,8 @@ pub(crate) struct Status {
     /// Refresh every second until interrupted.
     #[arg(long)]
     pub(crate) watch: bool,
-    /// Show every problem, instance and virtual server, however many there are.
+    /// Show every problem, instance and virtual server, however many there are. Also show the
+    /// members' IDs and the Raft term.
     #[arg(long)]
     pub(crate) all: bool,
 }

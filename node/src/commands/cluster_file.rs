@@ -1,5 +1,4 @@
-//! The commands for this host's cluster file: `reload`, `diff` without revisions, and
-//! `export --to-cluster-file`.
+//! The commands for this host's cluster file: `reload` and `export --to-cluster-file`.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -22,7 +21,6 @@ use rustix::fs::{XattrFlags, fremovexattr, fsetxattr, getxattr};
 use rustix::io::Errno;
 use tempfile::NamedTempFile;
 
-use super::revisions;
 use super::run;
 use crate::args::{FileOptions, Reload, Safeguards};
 use crate::support::change::{Change, Wording, repeat_on_conflict};
@@ -82,23 +80,6 @@ pub(crate) fn reload(target: &Target, args: &Reload) -> anyhow::Result<()> {
         false => Wording::Line(format!("nothing changed: {}", answer.summary)),
     };
     change.print(&answer, &wording)
-}
-
-/// Shows what applying the file would change. Both sides are in canonical form.
-pub(crate) fn diff(target: &Target, path: Option<&PathBuf>, local: bool) -> anyhow::Result<()> {
-    let path = locate(target, path)?;
-    let (config, file) = super::config::read_for_diff(&path)?;
-    let running = super::config::fetch(target, local, None)?;
-    let stated = file.map(|file| file.settings).unwrap_or_default();
-    let before = if stated.is_empty() { stated } else { settings_of(&running)?.limited_to(stated) };
-    let text =
-        |settings, toml: &str| with_settings(ClusterSection::default(), settings).to_toml() + toml;
-    let after = config.map_or_else(|| running.toml.clone(), |config| document::to_toml(&config));
-    out::keep_private(|| may_have_secrets(&running.toml) || may_have_secrets(&after))?;
-    out::text(&revisions::unified_texts(
-        (&format!("revision {}", running.revision), &text(before, &running.toml)),
-        (&path.display().to_string(), &text(stated, &after)),
-    ))
 }
 
 /// The export as a whole cluster file. The arbiter comes from this host's file, if there is any.
@@ -243,7 +224,7 @@ pub(crate) fn temporary_file(directory: &Path, text: &str) -> std::io::Result<Na
     Ok(file)
 }
 
-fn settings_of(export: &ExportResponse) -> anyhow::Result<Settings> {
+pub(super) fn settings_of(export: &ExportResponse) -> anyhow::Result<Settings> {
     Ok(ClusterFile::parse(Path::new("the export"), &export.cluster_section)?.settings)
 }
 

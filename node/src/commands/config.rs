@@ -11,12 +11,13 @@ use leasehold_daemon::member::cluster_file::{ClusterFile, parse_document};
 use leasehold_daemon::member::refused_file::RefusedFile;
 use leasehold_daemon::support::out;
 use leasehold_model::{Config, RefusalCode};
-use leasehold_node_config::cluster_file::{check_together, split};
+use leasehold_node_config::cluster_file::{self as section, check_together, split};
 use leasehold_node_config::redact::may_have_secrets;
 use leasehold_node_config::{Diagnostic, document, keepalived, text};
 use leasehold_node_core::changes::plan::slow_check_hint;
 use leasehold_proto::control::{ApplyRequest, ApplyResponse, ExportRequest, ExportResponse};
 use leasehold_raft::state::is_small;
+use serde_json::json;
 
 use super::cluster_file;
 use super::export_source;
@@ -36,6 +37,11 @@ struct Document {
     is_keepalived: bool,
 }
 
+/// An error in a file's `[cluster]` section.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct InvalidSection(Diagnostic);
+
 impl Document {
     /// `-` is TOML on standard input.
     fn read(path: &Path) -> anyhow::Result<Self> {
@@ -46,10 +52,12 @@ impl Document {
         match extension.as_deref().or(is_stdin.then_some("toml")) {
             Some("conf") => Ok(Self { name, text, cluster: None, is_keepalived: true }),
             Some("toml") => {
-                let (section, text) = split(&text);
-                let cluster =
-                    (!section.trim().is_empty()).then(|| ClusterFile::parse(path, &section));
-                let cluster = cluster.transpose().map_err(RefusedFile::reveal)?;
+                let (members, text) = split(&text);
+                let cluster = (!members.trim().is_empty()).then(|| {
+                    section::parse(&name, &members).map_err(InvalidSection)?;
+                    ClusterFile::parse(path, &members).map_err(RefusedFile::reveal)
+                });
+                let cluster = cluster.transpose()?;
                 Ok(Self { name, text, cluster, is_keepalived: false })
             }
             Some(_) | None => {
@@ -64,25 +72,56 @@ impl Document {
         [keepalived::Source { node: None, file: &self.name, text: &self.text }]
     }
 
-    /// Prints the warnings, and fails if there is an error.
-    fn parse(&self) -> anyhow::Result<Config> {
+    /// Prints the warnings, and fails if there is an error. Adds both to `found`.
+    fn parse(&self, found: &mut Vec<Diagnostic>) -> anyhow::Result<Config> {
         let (config, diagnostics) = match self.is_keepalived {
             true => keepalived::to_config(&self.sources(), &Disk),
             false => parse_document(&self.name, &self.text),
         };
+        found.extend_from_slice(&diagnostics);
         accept(config, &diagnostics, &[(&self.name, &self.text)])
     }
 
     /// Like [`parse`](Self::parse), but `None` for a cluster file without a configuration.
     fn stated_config(&self) -> anyhow::Result<Option<Config>> {
-        Ok(Some(self.parse()?)
+        Ok(Some(self.parse(&mut Vec::new())?)
             .filter(|config| self.cluster.is_none() || *config != Config::default()))
     }
 }
 
 pub(crate) fn check(target: &Target, file: Option<&PathBuf>, output: Output) -> anyhow::Result<()> {
-    let document = Document::read(&cluster_file::locate(target, file)?)?;
-    let config = document.parse()?;
+    let mut found = Vec::new();
+    let result = cluster_file::locate(target, file).and_then(|path| check_file(&path, &mut found));
+    if !output.json {
+        return out::data(&result?);
+    }
+    let (mut errors, warnings): (Vec<_>, Vec<_>) =
+        found.into_iter().partition(Diagnostic::is_error);
+    let message = match &result {
+        Ok(message) => message.clone(),
+        Err(error) => {
+            let of_section = error.downcast_ref().map(|InvalidSection(fault)| fault.clone());
+            if errors.is_empty() {
+                errors.push(
+                    of_section.unwrap_or_else(|| Diagnostic::error(None, format!("{error:#}"))),
+                );
+            }
+            errors[0].to_string()
+        }
+    };
+    let output = json!({
+        "message": message, "changed": false, "valid": result.is_ok(), "errors": errors,
+        "warnings": warnings,
+    });
+    out::data(&output.to_string())?;
+    result.map(drop)
+}
+
+/// Returns the line for a valid file. Adds its errors and warnings to `found`, as far as they have a
+/// place in it.
+fn check_file(path: &Path, found: &mut Vec<Diagnostic>) -> anyhow::Result<String> {
+    let document = Document::read(path)?;
+    let config = document.parse(found)?;
     let together = match &document.cluster {
         Some(cluster) => check_together(&cluster.members, &config),
         None if config == Config::default() => {
@@ -93,6 +132,7 @@ pub(crate) fn check(target: &Target, file: Option<&PathBuf>, output: Output) -> 
         }
         None => Vec::new(),
     };
+    found.extend_from_slice(&together);
     let config = accept(Some(config), &together, &[])?;
     if !document.is_keepalived
         && let Some(hint) = slow_check_hint(&Config::default(), &config)
@@ -102,8 +142,7 @@ pub(crate) fn check(target: &Target, file: Option<&PathBuf>, output: Output) -> 
     let instances = config.instances.len();
     let servers = config.virtual_servers.len();
     let name = document.name;
-    let message = format!("{name} is valid; instances: {instances}, virtual servers: {servers}");
-    out::done(&message, false, output.json)
+    Ok(format!("{name} is valid; instances: {instances}, virtual servers: {servers}"))
 }
 
 pub(crate) fn apply(target: &Target, args: &Apply) -> anyhow::Result<()> {
@@ -260,7 +299,7 @@ pub(crate) fn export(target: &Target, args: &Export) -> anyhow::Result<()> {
     }
     out::keep_private(|| may_have_secrets(&answer.toml))?;
     if args.json {
-        let output = serde_json::json!({"revision": answer.revision, "toml": answer.toml});
+        let output = json!({"revision": answer.revision, "toml": answer.toml});
         return out::data(&output.to_string());
     }
     out::data(&answer.toml)
@@ -271,7 +310,8 @@ pub(crate) fn fetch(
     local: bool,
     revision: Option<u64>,
 ) -> anyhow::Result<ExportResponse> {
-    target.ask(async |mut client| client.export(ExportRequest { local, revision }).await)
+    let request = ExportRequest { local, revision, may_hide_secrets: false };
+    target.ask(async |mut client| client.export(request).await)
 }
 
 /// Prints one director's keepalived.conf, and a note for each setting that keepalived's format

@@ -11,7 +11,7 @@ use tonic::Code;
 
 use super::show;
 use crate::args::Explain;
-use crate::support::client::{Target, code_of};
+use crate::support::client::{Client, Target, code_of};
 use crate::support::progress::with_elapsed_time;
 use crate::support::sheet::Sheet;
 
@@ -54,15 +54,22 @@ pub(crate) fn by_name_or_vip<T>(
 
 fn fetch(target: &Target, names: Vec<String>) -> anyhow::Result<Vec<ExplainResponse>> {
     target.call(async |mut client| {
-        let all = async {
-            let mut explanations = Vec::new();
-            for instance in names {
-                explanations.push(client.explain(ExplainRequest { instance }).await?.into_inner());
-            }
-            Ok(explanations)
-        };
-        with_elapsed_time("asking the leader", all).await
+        with_elapsed_time("asking the leader", explain_all(&mut client, &names)).await
     })
+}
+
+pub(super) async fn explain_all(
+    client: &mut Client,
+    names: &[String],
+) -> tonic::Result<Vec<ExplainResponse>> {
+    let mut all = Vec::new();
+    while let Some([instance, further @ ..]) = names.get(all.len()..) {
+        let request = ExplainRequest { instance: instance.clone(), further: further.to_vec() };
+        let mut first = client.explain(request).await?.into_inner();
+        let further = std::mem::take(&mut first.further);
+        all.extend([first].into_iter().chain(further));
+    }
+    Ok(all)
 }
 
 /// The names of the instances that have `vip`, or of all instances. The instances of a sync group

@@ -75,6 +75,7 @@ pub(crate) fn drain(
 }
 
 fn own_name(target: &Target) -> anyhow::Result<String> {
+    target.require_one_member()?;
     Ok(show::fetch(target)?.node.name)
 }
 
@@ -133,7 +134,14 @@ pub(crate) fn request_change(
     output: Output,
     call: impl AsyncFnOnce(Client) -> Result<Response<Done>, Status>,
 ) -> anyhow::Result<()> {
-    let target = target.changing("status");
-    let answer = target.ask(async |client| with_elapsed_time(doing, call(client)).await)?;
+    let answer = make_change(target, doing, call)?;
     out::done(&answer.message, !answer.unchanged, output.json)
+}
+
+pub(crate) fn make_change(
+    target: &Target,
+    doing: &str,
+    call: impl AsyncFnOnce(Client) -> Result<Response<Done>, Status>,
+) -> anyhow::Result<Done> {
+    target.changing("status").ask(async |client| with_elapsed_time(doing, call(client)).await)
 }

@@ -10,6 +10,7 @@ pub(crate) mod config;
 pub(crate) mod credentials;
 #[cfg(feature = "demo")]
 pub(crate) mod demo;
+pub(crate) mod diff;
 pub(crate) mod doctor;
 pub(crate) mod edit;
 pub(crate) mod edit_file;
@@ -103,7 +104,7 @@ pub(crate) fn dispatch(arguments: Arguments) -> anyhow::Result<ExitCode> {
         Command::Manual { directory } => manual::pages(&directory),
         Command::Export(args) => config::export(&target, &args),
         Command::History(args) => revisions::history(&target, &args),
-        Command::Diff(args) => revisions::diff(&target, &args),
+        Command::Diff(args) => return diff::diff(&target, &args),
         Command::Rollback(args) => revisions::rollback(&target, &args),
         Command::Status(args) => show::status(&target, &args),
         Command::Health(output) => return Ok(health::health(&target, output)),

@@ -20,6 +20,9 @@ const SETTLES_WITHIN: Duration = Duration::from_secs(3);
 
 pub(crate) fn ok_to_stop(target: &Target, args: OkToStop) -> anyhow::Result<()> {
     let OkToStop { mut node, wait, timeout, output } = args;
+    if node.is_none() {
+        target.require_one_member()?;
+    }
     let until = Instant::now() + if wait { timeout } else { SETTLES_WITHIN };
     let mut copied_by = None;
     let (objections, warnings) = loop {

@@ -1,34 +1,28 @@
-//! `history`, `diff` and `rollback`: commands for earlier revisions of the configuration.
+//! `history`, `confirm` and `rollback`: commands for earlier revisions of the configuration.
 
 use std::io::IsTerminal;
-use std::time::Duration;
 
 use anyhow::bail;
 use clap::Args;
 use leasehold_daemon::support::out;
 use leasehold_daemon::support::utc::utc;
 use leasehold_model::phrases::is_rollback;
-use leasehold_node_config::redact::may_have_secrets;
 use leasehold_proto::control::watch_response::What;
 use leasehold_proto::control::{
-    self, ApplyRequest, Changed, ConfirmRequest, ExportResponse, HistoryRequest, RollbackRequest,
-    WatchRequest, changed,
+    self, ApplyRequest, Changed, ConfirmRequest, HistoryRequest, RollbackRequest, WatchRequest,
+    changed,
 };
 use serde_json::{Value, json};
-use similar::TextDiff;
 
+use super::cluster_file;
 use super::members::request_change;
 use super::show::align;
-use super::{cluster_file, config};
 use crate::args::{Output, Safeguards};
 use crate::support::change::{Change, OnOutage, Wording};
 use crate::support::client::Target;
 use crate::support::daemon_version::{older_daemon, require_current_daemon};
 use crate::support::progress::with_replication_progress;
 use crate::support::question::ask_yes;
-
-/// The time limit for computing a diff. When it is reached, the diff is less precise.
-const DIFF_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 pub(crate) struct History {
@@ -48,20 +42,6 @@ pub(crate) struct History {
     /// With --follow: begin after this revision.
     #[arg(long, value_name = "N", default_value = "0", requires = "follow")]
     from: u64,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct Diff {
-    /// The earlier revision. Without it, a file is compared with what runs.
-    a: Option<u64>,
-    /// The later revision. The default is the current revision.
-    b: Option<u64>,
-    /// The file to compare. The default is this host's cluster file.
-    #[arg(long, conflicts_with = "a")]
-    file: Option<std::path::PathBuf>,
-    /// Read this member's copy, which may be out of date. Works without a quorum.
-    #[arg(long)]
-    local: bool,
 }
 
 #[derive(Debug, Args)]
@@ -143,32 +123,6 @@ fn follow(target: &Target, args: &History) -> anyhow::Result<()> {
         "the member closed the connection; to continue, run this command on another member with \
          --from N, where N is the last revision printed"
     )
-}
-
-pub(crate) fn diff(target: &Target, args: &Diff) -> anyhow::Result<()> {
-    if args.a.is_none() {
-        return cluster_file::diff(target, args.file.as_ref(), args.local);
-    }
-    let fetch = |revision| config::fetch(target, args.local, revision);
-    let before = fetch(args.a)?;
-    let after = fetch(args.b)?;
-    out::keep_private(|| may_have_secrets(&before.toml) || may_have_secrets(&after.toml))?;
-    out::text(&unified(&before, &after))
-}
-
-fn unified(a: &ExportResponse, b: &ExportResponse) -> String {
-    let heading = |export: &ExportResponse| {
-        let Some(origin) = &export.origin else { return format!("revision {}", export.revision) };
-        let [number, time, author, message] = row(origin);
-        format!("revision {number}\t{time}\t{author}\t{message}").trim_end().to_owned()
-    };
-    unified_texts((&heading(a), &a.toml), (&heading(b), &b.toml))
-}
-
-/// Each side has a heading and a text.
-pub(crate) fn unified_texts(before: (&str, &str), after: (&str, &str)) -> String {
-    let diff = TextDiff::configure().timeout(DIFF_TIMEOUT).diff_lines(before.1, after.1);
-    diff.unified_diff().context_radius(3).header(before.0, after.0).to_string()
 }
 
 pub(crate) fn confirm(
@@ -258,7 +212,7 @@ fn revision_json(revision: &control::Revision) -> Value {
 }
 
 /// A revision as a table row, with only the first line of its message.
-fn row(revision: &control::Revision) -> [String; 4] {
+pub(super) fn row(revision: &control::Revision) -> [String; 4] {
     let author = if revision.author.is_empty() { "-" } else { &revision.author };
     let message = revision.message.lines().next().unwrap_or_default();
     [revision.number.to_string(), utc(revision.at_unix_ms), author.to_owned(), message.to_owned()]
@@ -301,24 +255,6 @@ mod tests {
     fn revision(number: u64, message: &str) -> control::Revision {
         let (author, message) = ("uid 0 (root)".to_owned(), message.to_owned());
         control::Revision { number, author, at_unix_ms: 1_795_271_101_000, message, bytes: 9 }
-    }
-
-    #[test]
-    fn a_diff_is_unified_and_names_both_revisions() {
-        let export = |number, toml: &str| ExportResponse {
-            toml: toml.to_owned(),
-            revision: number,
-            cluster_section: String::new(),
-            origin: Some(revision(number, "first\nsecond")),
-        };
-        let (a, b) = (export(4, "a = 1\nb = 2\n"), export(7, "a = 1\nb = 3\n"));
-        assert_eq!(
-            unified(&a, &b),
-            "--- revision 4\t2026-11-21 14:25:01 UTC\tuid 0 (root)\tfirst\n\
-             +++ revision 7\t2026-11-21 14:25:01 UTC\tuid 0 (root)\tfirst\n\
-             @@ -1,2 +1,2 @@\n a = 1\n-b = 2\n+b = 3\n"
-        );
-        assert_eq!(unified(&a, &a), "");
     }
 
     #[test]

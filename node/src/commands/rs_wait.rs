@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, ensure};
 use leasehold_model::Rest;
 use leasehold_proto::control::{CountConnectionsRequest, CountConnectionsResponse};
 use tonic::Code;
@@ -16,26 +16,33 @@ const REST: Rest = Rest::new(4, Duration::from_secs(60)).at_least(Duration::from
 /// The pause between two questions that need no count.
 const STATE_PAUSE: Duration = Duration::from_millis(100);
 
-/// Returns once two counts in a row have found no connection.
+const EARLIER_VERSION: &str = "this member or the holder runs an earlier version, which lacks \
+                               --wait; watch `leasehold rs list`";
+
+/// A drain that is not over.
+pub(super) struct Unfinished {
+    pub(super) why: String,
+    /// `None` if the connections could not be counted.
+    pub(super) open: Option<u64>,
+}
+
+/// Returns `None` once two counts in a row have found no connection.
 pub(super) fn wait_until_drained(
     target: &Target,
     request: &CountConnectionsRequest,
     timeout: Duration,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<Option<Unfinished>> {
     let until = Instant::now() + timeout;
     let mut was_idle = false;
     loop {
         let begun = Instant::now();
-        let obstacle = find_obstacle(target, request, |count| Ok(drain_obstacle(count)))
+        let count = ask_holders(target, request)
             .context("the real server is drained, but its connections can't be counted")?;
+        let obstacle =
+            count.map_or_else(|why| Some(Unfinished { why, open: None }), drain_obstacle);
         match obstacle {
-            None if was_idle => return Ok(()),
-            Some(why) if Instant::now() >= until => {
-                bail!(
-                    "the drain is not over after {}: {why:#}",
-                    humantime::format_duration(timeout)
-                );
-            }
+            None if was_idle => return Ok(None),
+            Some(_) if Instant::now() >= until => return Ok(obstacle),
             None | Some(_) => was_idle = obstacle.is_none(),
         }
         let left = until.saturating_duration_since(Instant::now());
@@ -48,53 +55,47 @@ pub(super) fn wait_until_used(
     request: &CountConnectionsRequest,
     timeout: Duration,
 ) -> anyhow::Result<()> {
+    const DOING: &str = "the real server is enabled, but its state can't be read";
     let until = Instant::now() + timeout;
-    while let Some(why) = find_obstacle(target, request, enable_obstacle)
-        .context("the real server is enabled, but its state can't be read")?
-    {
+    loop {
+        let why = match ask_holders(target, request).context(DOING)? {
+            Ok(count) => count.why_unused.context(EARLIER_VERSION).context(DOING)?,
+            Err(why) => why,
+        };
+        if why.is_empty() {
+            return Ok(());
+        }
         ensure!(
             Instant::now() < until,
-            "the real server gets no clients after {}: {why:#}; it stays enabled, so see \
+            "the real server gets no clients after {}: {why}; it stays enabled, so see \
              `leasehold rs list`",
             humantime::format_duration(timeout)
         );
         std::thread::sleep(STATE_PAUSE);
     }
-    Ok(())
 }
 
-/// Asks the holders, and returns why the wait must go on. An error ends the wait.
-fn find_obstacle(
+/// The outer error ends the wait. The inner error says why there is no answer for now.
+fn ask_holders(
     target: &Target,
     request: &CountConnectionsRequest,
-    judge: fn(CountConnectionsResponse) -> anyhow::Result<Option<String>>,
-) -> anyhow::Result<Option<anyhow::Error>> {
+) -> anyhow::Result<Result<CountConnectionsResponse, String>> {
     match target.ask(async |mut client| client.count_connections(request.clone()).await) {
-        Ok(count) => Ok(judge(count)?.map(|why| anyhow!(why))),
+        Ok(count) => Ok(Ok(count)),
         // The holder may be changing, or this member's daemon restarting.
         Err(error) if code_of(&error).is_none_or(|code| code == Code::Unavailable) => {
-            Ok(Some(error))
+            Ok(Err(format!("{error:#}")))
         }
         Err(error) => Err(error),
     }
 }
 
-fn enable_obstacle(count: CountConnectionsResponse) -> anyhow::Result<Option<String>> {
-    let why = count.why_unused.context(
-        "this member or the holder runs an earlier version, which lacks --wait; watch `leasehold \
-         rs list`",
-    )?;
-    Ok((!why.is_empty()).then_some(why))
-}
-
-fn drain_obstacle(count: CountConnectionsResponse) -> Option<String> {
-    const REMEDY: &str = "the server stays drained, so run the command again to wait longer";
-    match count.open {
-        _ if count.is_in_service => Some(
-            "a holder still gives the server new connections; see `leasehold rs list`".to_owned(),
-        ),
-        0 => None,
-        1 => Some(format!("1 connection is still open; {REMEDY}")),
-        open => Some(format!("{open} connections are still open; {REMEDY}")),
-    }
+fn drain_obstacle(count: CountConnectionsResponse) -> Option<Unfinished> {
+    let why = match count.open {
+        _ if count.is_in_service => "a holder still gives the server new connections".to_owned(),
+        0 => return None,
+        1 => "1 connection is still open".to_owned(),
+        open => format!("{open} connections are still open"),
+    };
+    Some(Unfinished { why, open: Some(count.open) })
 }

@@ -58,7 +58,7 @@ pub(crate) fn members(target: &Target, json: bool) -> anyhow::Result<()> {
         return out::data(&part(&fetch_text(target)?, NODES)?.to_string());
     }
     let mut sheet = Sheet::for_stdout();
-    overview::nodes(&mut sheet, &fetch(target)?.nodes);
+    overview::nodes(&mut sheet, &fetch(target)?.nodes, true);
     out::data(&sheet.text)
 }
 
@@ -90,7 +90,9 @@ pub(crate) fn real_servers(target: &Target, name: &str, json: bool) -> anyhow::R
 
 /// Prints the name of each item in the status document's `list`.
 pub(crate) fn names(target: &Target, list: &str) -> anyhow::Result<()> {
-    let status = fetch(target)?;
+    let without_virtual_servers = list != "virtual_servers";
+    let asked = StatusRequest { without_virtual_servers, ..StatusRequest::default() };
+    let status = decode(&request(target, asked)?)?;
     let names: Vec<&str> = match list {
         "instances" => status.instances.iter().map(|instance| instance.name.as_str()).collect(),
         "nodes" => status.member_names(),
@@ -102,12 +104,13 @@ pub(crate) fn names(target: &Target, list: &str) -> anyhow::Result<()> {
     out::text(&names.join("\n"))
 }
 
+/// The status without the virtual servers, whose size grows with the real servers.
 pub(crate) fn fetch(target: &Target) -> anyhow::Result<Status> {
     decode(&fetch_text(target)?)
 }
 
 pub(crate) fn fetch_text(target: &Target) -> anyhow::Result<String> {
-    request(target, StatusRequest::default())
+    request(target, StatusRequest { without_virtual_servers: true, ..StatusRequest::default() })
 }
 
 fn fetch_holders_view(target: &Target) -> anyhow::Result<Status> {

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::{anyhow, ensure};
 use hyper_util::rt::TokioIo;
 use leasehold_daemon::api::errors::{Advice, reworded};
 use leasehold_daemon::api::limits::{LONGEST_CALL, MESSAGE_LIMIT};
@@ -12,13 +12,14 @@ use leasehold_daemon::member::dial::cause;
 use leasehold_model::RefusalCode;
 use leasehold_proto::control::control_client::ControlClient;
 use leasehold_proto::refusal;
-use leasehold_raft::identity::{ClientCertificate, Directory};
+use leasehold_raft::identity::Directory;
 use tokio::net::UnixStream;
 use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 use tower::service_fn;
 
 use super::interrupt;
+use super::remote::Remote;
 use crate::args::Arguments;
 
 pub(crate) type Client = ControlClient<Channel>;
@@ -29,7 +30,7 @@ pub(crate) struct Target {
     verify_with: Option<&'static str>,
     timeout: Duration,
     data_dir: PathBuf,
-    connect: Option<(String, PathBuf)>,
+    connect: Option<Remote>,
 }
 
 /// An error status that a call to the daemon returned.
@@ -43,13 +44,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The size limit of a response. The status JSON is several times as long as the configuration.
 pub(crate) const RESPONSE_LIMIT: usize = 8 * MESSAGE_LIMIT;
 
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// On a slow link, a keepalive ping queues behind the file that is being sent.
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
-
 impl From<&Arguments> for Target {
     fn from(arguments: &Arguments) -> Self {
-        let connect = arguments.connect.clone().zip(arguments.certificate.clone());
+        let certificate = arguments.certificate.clone().filter(|_| !arguments.connect.is_empty());
+        let connect = certificate.map(|certificate| Remote::new(&arguments.connect, certificate));
         Self {
             data_dir: arguments.data_dir.clone(),
             connect,
@@ -125,22 +123,22 @@ impl Target {
 
     /// Another node, with the same client certificate. `None` if the target is not remote.
     pub(crate) fn redirected(&self, address: &str) -> Option<Self> {
-        let (_, certificate) = self.connect.clone()?;
-        Some(Self { connect: Some((address.to_owned(), certificate)), ..self.clone() })
+        let remote = Remote::new(&[address.to_owned()], self.connect.clone()?.certificate);
+        Some(Self { connect: Some(remote), ..self.clone() })
+    }
+
+    /// For a command that acts on "this member" unless it is given a name.
+    pub(crate) fn require_one_member(&self) -> anyhow::Result<()> {
+        ensure!(
+            self.connect.as_ref().is_none_or(|remote| remote.addresses.len() == 1),
+            "--connect has several hosts, so there is no default member; name one"
+        );
+        Ok(())
     }
 
     pub(crate) async fn channel(&self) -> anyhow::Result<Channel> {
-        if let Some((address, file)) = &self.connect {
-            let text = std::fs::read_to_string(file)
-                .with_context(|| format!("reading the client certificate {}", file.display()))?;
-            let endpoint = ClientCertificate::parse(&text)?.endpoint(address)?;
-            let endpoint = endpoint.connect_timeout(Duration::from_secs(5)).timeout(self.timeout);
-            // Without keepalives, a watch on a node that lost power would wait for ever.
-            let endpoint = endpoint
-                .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
-                .keep_alive_timeout(KEEPALIVE_TIMEOUT)
-                .keep_alive_while_idle(true);
-            return endpoint.connect().await.map_err(|error| unreachable(address, &error));
+        if let Some(remote) = &self.connect {
+            return remote.connect(self.timeout).await;
         }
         let path = Directory::control_socket(&self.data_dir)?;
         let shown = path.display().to_string();
@@ -185,10 +183,6 @@ fn with_advice(status: &tonic::Status, verify_with: Option<&str>) -> String {
         message += &format!("; {}", verify(command));
     }
     message
-}
-
-fn unreachable(address: &str, error: &tonic::transport::Error) -> anyhow::Error {
-    anyhow!("{address} does not answer as a member of this certificate's cluster: {}", cause(error))
 }
 
 /// The code of the daemon's error, unless the call failed in another way.

@@ -3,16 +3,17 @@
 
 use anyhow::{anyhow, bail};
 use leasehold_daemon::support::status::decode;
+use leasehold_node_core::observability::status::{Member, Status};
 use leasehold_node_core::setup::Version;
 use leasehold_proto::control::StatusRequest;
+use leasehold_raft::state::FORMAT;
 use tonic::Code;
 
 use super::client::{Target, code_of, refusal_of};
 
 /// The daemon's version, if that is older than this command's.
 pub(crate) fn older_daemon(target: &Target) -> anyhow::Result<Option<Version>> {
-    let request = StatusRequest { members_only: true, ..StatusRequest::default() };
-    let status = decode(&target.ask(async |mut client| client.status(request).await)?.json)?;
+    let status = members(target)?;
     let own = status.nodes.iter().find(|member| member.name == status.node.name);
     let version = own.and_then(|member| Version::parse(member.version.as_deref()?));
     Ok(version.filter(|version| Some(*version) < Version::parse(env!("CARGO_PKG_VERSION"))))
@@ -25,6 +26,21 @@ pub(crate) fn require_current_daemon(target: &Target, what: &str) -> anyhow::Res
         "{what} needs a daemon of this command's version, but this one runs {version}; nothing was \
          changed; upgrade and restart it first, or use a director that is upgraded"
     )
+}
+
+/// Refuses `what` while any member runs an earlier version.
+pub(crate) fn require_current_members(target: &Target, what: &str) -> anyhow::Result<()> {
+    let is_older = |member: &Member| member.format.is_some_and(|format| format < FORMAT);
+    let Some(older) = members(target)?.nodes.into_iter().find(is_older) else { return Ok(()) };
+    bail!(
+        "{} runs an earlier version, which lacks {what}; nothing was changed; upgrade it first",
+        older.name
+    )
+}
+
+fn members(target: &Target) -> anyhow::Result<Status> {
+    let request = StatusRequest { members_only: true, ..StatusRequest::default() };
+    decode(&target.ask(async |mut client| client.status(request).await)?.json)
 }
 
 /// Adds advice if an older daemon has found a change invalid, as it does a setting that it lacks.

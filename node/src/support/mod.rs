@@ -10,6 +10,7 @@ pub(crate) mod overview;
 pub(crate) mod programs;
 pub(crate) mod progress;
 pub(crate) mod question;
+mod remote;
 pub(crate) mod sandbox;
 pub(crate) mod sheet;
 pub(crate) mod units;

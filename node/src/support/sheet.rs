@@ -95,16 +95,18 @@ impl Sheet {
     }
 
     /// Adds a table. If a row's last cell does not fit, it goes on a line of its own.
-    pub(crate) fn table<const N: usize>(&mut self, rows: &[[Cell; N]]) {
+    pub(crate) fn table(&mut self, rows: &[impl AsRef<[Cell]>]) {
+        let rows = Vec::from_iter(rows.iter().map(AsRef::as_ref));
         let widest = |column: usize| rows.iter().map(|row| width(&row[column].1)).max();
-        let widths: Vec<usize> = (0..N - 1).filter_map(widest).collect();
+        let columns = rows.first().map_or(1, |row| row.len());
+        let widths: Vec<usize> = (0..columns - 1).filter_map(widest).collect();
         let used: usize = widths.iter().map(|width| width + 2).sum();
         for row in rows {
             for ((tone, text), max_width) in row.iter().zip(&widths) {
                 self.paint(*tone, text);
                 self.text.push_str(&" ".repeat(max_width + 2 - width(text)));
             }
-            let (tone, last) = &row[N - 1];
+            let (tone, last) = &row[columns - 1];
             let fits = last.is_empty() || used + width(last) <= COLUMNS;
             if fits {
                 self.paint(*tone, last);

@@ -242,6 +242,13 @@ impl MemberReport {
         self.other_clusters_checked.is_some_and(|checked| checked < revision)
     }
 
+    /// Whether the director has yet to finish a check of `revision` that a takeover would wait for.
+    #[must_use]
+    pub fn lacks_first_results(&self, revision: Revision) -> bool {
+        let checked = [self.tracked, self.services_checked, self.other_clusters_checked];
+        checked.into_iter().flatten().any(|checked| checked < revision)
+    }
+
     /// What to free, if the disk has no space for another configuration.
     #[must_use]
     pub fn full_disk(&self) -> Option<&str> {

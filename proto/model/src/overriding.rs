@@ -26,6 +26,8 @@ pub struct RealName {
 pub enum Override {
     /// Send no new connections to the server; existing ones continue.
     Drain,
+    /// Send no new connections to the server, and reset the existing ones.
+    Reset,
     /// Treat the server as down.
     Disable,
     /// Use this weight instead of the weight from the configuration or the health checks.
@@ -39,7 +41,7 @@ impl Override {
     /// Whether this keeps new clients away from the server.
     #[must_use]
     pub fn takes_out_of_service(self) -> bool {
-        matches!(self, Self::Drain | Self::Disable | Self::Weight(0))
+        matches!(self, Self::Drain | Self::Reset | Self::Disable | Self::Weight(0))
     }
 }
 
@@ -141,6 +143,7 @@ impl fmt::Display for Override {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Drain => f.write_str("drain"),
+            Self::Reset => f.write_str("reset"),
             Self::Disable => f.write_str("disable"),
             Self::Weight(weight) => write!(f, "weight {weight}"),
         }

@@ -15,6 +15,9 @@ pub fn is_rollback(message: &str) -> bool {
     message.split([' ', ':']).next().is_some_and(|word| word.eq_ignore_ascii_case("rollback"))
 }
 
+/// How the author of a change begins if a client certificate has made it.
+pub const CLIENT_AUTHOR: &str = "client ";
+
 impl From<String> for DownReason {
     fn from(text: String) -> Self {
         if text == UNPROVEN { Self::Unproven } else { Self::Failed(text) }

@@ -64,6 +64,13 @@ fn the_manual_leads_from_three_hosts_to_a_balanced_service() -> Result<()> {
     run(&enable.replace(".11", ".12"))?;
     both_serve()?;
 
+    let canary = example("guides/balancing.md", "sh", "rs weight");
+    let lines: [&str; 3] = Vec::from_iter(canary.lines()).try_into().expect("three lines");
+    let [weigh, _comment, restore] = lines;
+    run(weigh)?;
+    cluster.eventually_prints(0, &["rs", "list"], "override: weight 1")?;
+    assert!(run(restore)?.contains("the override (weight 1) is removed"));
+
     run("leasehold drain ds1")?;
     cluster.wait_for("another holder", |all| all.holder(INSTANCE).filter(|nth| *nth != 0))?;
     both_serve()

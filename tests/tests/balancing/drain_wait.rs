@@ -1,11 +1,12 @@
 //! `rs drain --wait`, on a member that does not hold the VIP, and the drain of a removed server.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 
 use leasehold_lab::Result;
 use leasehold_lab::site::{LATER, NatSite};
 use leasehold_lab::vm::with_module;
+use serde_json::Value;
 
 const WEB: &str = "192.168.1.100:80";
 
@@ -52,6 +53,74 @@ fn a_drain_waits_for_connections_with_nftables() -> Result<()> {
 #[test]
 fn a_drain_waits_for_connections_with_ipvs() -> Result<()> {
     with_module("ip_vs", || waits_for_open_and_half_closed_connections("ipvs"))
+}
+
+/// The first real server is in two virtual servers, and has an idle connection through each.
+fn drains_a_whole_server_and_ends_with_resets(dataplane: &str) -> Result<()> {
+    let site = NatSite::start()?;
+    let _listeners =
+        [81, 82].map(|port| site.real[0].host.enter(|| TcpListener::bind(("0.0.0.0", port))));
+    let cluster = &site.cluster;
+    let mut pools = NatSite::config("rr", [0, 1, 1], "");
+    for port in [81, 82] {
+        pools += &format!(
+            "[[virtual_server]]\naddress = '192.168.1.100:{port}'\nreal_server = ['10.9.0.1:{port}']\n"
+        );
+    }
+    cluster.apply("toml", &format!("[global]\ndataplane = \"{dataplane}\"\n{pools}"))?;
+    let standby = (cluster.settled(NatSite::INSTANCE)? + 1) % cluster.nodes().len();
+    let connect = |port| {
+        let client = cluster.client.enter(|| TcpStream::connect((NatSite::VIP, port)))?;
+        Ok::<_, leasehold_lab::LabError>(client.expect("a connection"))
+    };
+    let (mut other, clients) = (connect(80)?, [connect(81)?, connect(82)?]);
+    let rs = |words: &str| cluster.cli(standby, &Vec::from_iter(words.split(' ')));
+    let refusal = |words| rs(words).expect_err(words).to_string();
+    let overridden =
+        |word: &str| Ok::<_, leasehold_lab::LabError>(rs("rs list")?.matches(word).count());
+
+    let why = refusal("rs drain 10.9.0.1 --keep-serving");
+    assert_eq!(why.matches("would go down").count(), 2, "{why}");
+    assert!(
+        refusal("rs drain 10.9.0.1 10.9.0.77").contains("no real server has the address 10.9.0.77")
+    );
+    assert_eq!(overridden("override")?, 0, "nothing is half applied");
+
+    rs("rs disable 192.168.1.100:80 10.9.0.1")?;
+    let done = rs("rs drain 10.9.0.1")?;
+    assert!(done.contains("replaces the override (disable) of 10.9.0.1:80"), "{done}");
+    let why = refusal("rs drain 10.9.0.1 --wait --timeout 2s");
+    assert!(why.contains("2 connections are still open"), "{why}");
+    assert_eq!(overridden("override: drain")?, 3);
+
+    let done = rs("rs drain 10.9.0.1 --wait --timeout 1s --reset --json")?;
+    assert_eq!(serde_json::from_str::<Value>(&done).expect("one object")["reset"], 2, "{done}");
+    for mut client in clients {
+        client.set_read_timeout(Some(LATER)).expect("a socket");
+        assert_eq!(
+            client.read(&mut [0]).map_err(|why| why.kind()),
+            Err(ErrorKind::ConnectionReset)
+        );
+    }
+    other.write_all(b"GET / HTTP/1.0\r\n\r\n").expect("another server's connection goes on");
+    other.read_exact(&mut [0]).expect("its reply");
+
+    // In the first virtual server, its weight is 0.
+    let why = refusal("rs enable 10.9.0.1 --wait --timeout 1s");
+    assert!(why.contains("in 192.168.1.100:80, its weight is 0"), "{why}");
+    assert_eq!(overridden("override")?, 0);
+    rs("rs enable 10.9.0.1:81 --wait")?;
+    connect(81).map(drop)
+}
+
+#[test]
+fn a_whole_server_is_drained_and_reset_with_nftables() -> Result<()> {
+    drains_a_whole_server_and_ends_with_resets("nftables")
+}
+
+#[test]
+fn a_whole_server_is_drained_and_reset_with_ipvs() -> Result<()> {
+    with_module("ip_vs", || drains_a_whole_server_and_ends_with_resets("ipvs"))
 }
 
 #[test]

@@ -4,6 +4,7 @@ mod cloud;
 mod cloud_limits;
 mod firewalls;
 mod forwarding;
+mod git;
 mod kubernetes;
 mod load_balancer;
 mod migration;

@@ -12,7 +12,7 @@ use leasehold_lab::cluster::{
     Cluster, FLOWS_INSTANCE, FLOWS_VIPS, Fault, Plan, SOON, instance, measure_fault,
 };
 use leasehold_lab::{Result, Returns, Signal, find_binary};
-use leasehold_tests::{INSTANCE, proven_ms, serving};
+use leasehold_tests::{INSTANCE, assert_outages_below, proven_ms, serving};
 
 /// The longest outage allowed. It is well above a ttl plus an election, even on a loaded machine.
 const MAX_OUTAGE_MS: f64 = 5000.0;
@@ -43,6 +43,26 @@ fn one_answerer_when_the_network_breaks() -> Result<()> {
 #[test]
 fn one_answerer_in_every_planned_handover() -> Result<()> {
     assert_survives(&[Fault::Move, Fault::Terminate, Fault::Drain])
+}
+
+/// A director binds nothing for 0.8 s after its start.
+#[test]
+fn a_holders_stop_waits_for_a_standby_that_has_just_started() -> Result<()> {
+    let vip: IpAddr = "192.168.1.100".parse().expect("an address");
+    let mut cluster =
+        Cluster::start(&Plan { directors: 2, witness: true, ..Plan::new(find_binary()?) })?;
+    cluster.apply("toml", &(instance(INSTANCE, 88, &[vip]) + "director.ds1.priority = 150\n"))?;
+    cluster.settled_on(INSTANCE, 0)?;
+    cluster.stop(1)?;
+    let observer = cluster.lan.observe(&cluster.client, &[vip])?;
+    observer.wait_for(vip, None, SOON)?;
+    cluster.launch_again(1)?;
+    let standby = cluster.wait_for("the standby's first answer", |this| this.status(1))?;
+    assert_eq!(standby["node"]["starting"], true);
+    cluster.stop(0)?;
+    observer.wait_for(vip, Some(cluster.nodes()[1].port.mac), SOON)?;
+    assert_outages_below(&observer.stop()?, 0, Duration::from_millis(250));
+    Ok(())
 }
 
 #[test]

@@ -89,7 +89,7 @@ impl Effective {
             (false, Some(Verdict::Up) | None) => return down(RealServerState::Unproven),
         }
         match overridden {
-            Some(Override::Drain) => down(RealServerState::Drained),
+            Some(Override::Drain | Override::Reset) => down(RealServerState::Drained),
             Some(Override::Weight(weight)) => Self { state: RealServerState::Up, weight },
             Some(Override::Disable) | None => {
                 Self { state: RealServerState::Up, weight: finding.adjustment.apply(real.weight) }

@@ -74,6 +74,8 @@ enum Reason {
     Unproven,
     /// An operator or a check has asked for weight 0.
     Drained,
+    /// An operator has ended its drain by resets.
+    Reset,
     /// The sorry server has replaced it, or it is the sorry server and is not needed.
     Replaced,
     /// It fails a check, flaps or is disabled.
@@ -110,7 +112,9 @@ impl Pool {
         for real in server.real_servers.iter().filter(is_other) {
             let effective = health.effective(server, real, overrides);
             let is_dead = || health.is_dead(real.address) && !health.is_up(server, real);
+            let overridden = overrides.get(&RealName::new(server, real.address)).copied();
             let reason = match effective.state {
+                _ if overridden == Some(Override::Reset) => Some(Reason::Reset),
                 RealServerState::Unproven => Some(Reason::Unproven),
                 RealServerState::Up | RealServerState::Drained if effective.weight == 0 => {
                     Some(Reason::Drained)
@@ -131,7 +135,7 @@ impl Pool {
             pool.unused.extend(reason.map(|reason| Unused {
                 address,
                 reason,
-                usual_weight: usual_weight(server, real, overrides),
+                usual_weight: usual_weight(real, overridden),
                 is_inhibited: server.inhibit_on_failure || real.inhibit_on_failure,
             }));
         }
@@ -170,23 +174,25 @@ impl Pool {
     ) -> BTreeMap<SocketAddr, Quiescent> {
         let entry = |unused: &Unused| Quiescent {
             usual_weight: unused.usual_weight.into(),
-            is_removable: unused.reason != Reason::Drained && !unused.is_inhibited,
+            is_removable: ![Reason::Drained, Reason::Reset].contains(&unused.reason)
+                && !unused.is_inhibited,
             ending: ending(server.end_connections, unused.reason, protocols),
         };
         self.unused.iter().map(|unused| (unused.address, entry(unused))).collect()
     }
 }
 
-fn usual_weight(server: &VirtualServer, real: &RealServer, overrides: &Overrides) -> u16 {
-    match overrides.get(&RealName::new(server, real.address)) {
-        Some(Override::Weight(weight)) => *weight,
-        Some(Override::Drain | Override::Disable) | None => real.weight,
+fn usual_weight(real: &RealServer, overridden: Option<Override>) -> u16 {
+    match overridden {
+        Some(Override::Weight(weight)) => weight,
+        Some(Override::Drain | Override::Reset | Override::Disable) | None => real.weight,
     }
 }
 
 /// A UDP flow has no end that could be awaited, so it leaves a server that is out of service.
 fn ending(setting: EndConnections, reason: Reason, protocols: &[Protocol]) -> Ending {
     match (setting, reason) {
+        (_, Reason::Reset) => Ending::Everything,
         (EndConnections::Never, _) | (_, Reason::Unproven | Reason::Drained) => Ending::Nothing,
         (_, Reason::Dead) | (EndConnections::WhenDown, Reason::Down) => Ending::Everything,
         _ if protocols.contains(&Protocol::Udp) => Ending::UdpFlows,

@@ -88,7 +88,13 @@ impl Redactor {
             let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
             format!("line {} is not TOML", before.matches('\n').count() + 1)
         })?;
-        for (key, value) in &mut table {
+        self.table(&mut table);
+        Ok(table.to_string())
+    }
+
+    /// The same for a document that is parsed already.
+    pub fn table(&mut self, table: &mut toml::Table) {
+        for (key, value) in table {
             match value.as_table_mut() {
                 Some(section) if key == "cluster" => section
                     .iter_mut()
@@ -97,7 +103,6 @@ impl Redactor {
                 Some(_) | None => self.setting(key, shape().find(key), value),
             }
         }
-        Ok(table.to_string())
     }
 
     /// Removes `secret` from later messages.

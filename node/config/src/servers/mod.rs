@@ -7,6 +7,7 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use leasehold_model::{
@@ -26,6 +27,8 @@ pub enum LookupError {
     NoRealServers { virtual_server: String },
     #[error("{asked} is not a real server of {virtual_server}; the closest match is {nearest}")]
     RealServer { asked: String, virtual_server: String, nearest: SocketAddr },
+    #[error("no real server has the address {asked}; `leasehold rs list` shows them all")]
+    Host { asked: String },
 }
 
 /// Looks up a real server of a virtual server.
@@ -51,6 +54,28 @@ pub fn find(config: &Config, virtual_server: &str, real: &str) -> Result<RealNam
         },
         None => LookupError::NoRealServers { virtual_server: server.name() },
     })
+}
+
+/// Looks up the real servers of all virtual servers that have one of the `hosts`' addresses. An
+/// address may have a port.
+///
+/// # Errors
+/// If an address is that of no real server.
+pub fn find_all(config: &Config, hosts: &[String]) -> Result<BTreeSet<RealName>, LookupError> {
+    let mut all = BTreeSet::new();
+    for asked in hosts.iter().map(|host| host.trim()) {
+        let (ip, address) = (asked.parse::<IpAddr>().ok(), asked.parse::<SocketAddr>().ok());
+        let is_named = |real: &SocketAddr| ip == Some(real.ip()) || address == Some(*real);
+        let found = Vec::from_iter(config.virtual_servers.iter().flat_map(|server| {
+            let addresses = server.real_servers.iter().map(|real| real.address);
+            addresses.filter(is_named).map(|real| RealName::new(server, real))
+        }));
+        if found.is_empty() {
+            return Err(LookupError::Host { asked: asked.to_owned() });
+        }
+        all.extend(found);
+    }
+    Ok(all)
 }
 
 /// An IP address without a port matches if exactly one real server has that address. If several

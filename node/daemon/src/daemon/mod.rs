@@ -6,6 +6,7 @@ pub mod bootstrap;
 mod channels;
 pub mod first_process;
 mod first_takeover;
+mod standbys;
 mod start;
 mod stop;
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use leasehold_model::NodeId;
+use leasehold_node_core::placement::timers::CHECKED_WITHIN;
 use leasehold_node_lease::holding::Order;
 use leasehold_node_lease::{ReportSender, membership, stop};
 use leasehold_raft::node::RaftNode;
@@ -14,6 +15,8 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
+use super::standbys;
+use crate::api::status::view::View;
 use crate::director::leftovers;
 use crate::member::data_dir::DataDir;
 use crate::member::events::Recorder;
@@ -32,6 +35,7 @@ pub(crate) struct Running {
     pub(super) node: NodeId,
     pub(super) incarnation: u64,
     pub(super) raft: RaftNode,
+    pub(super) view: View,
     pub(super) report: ReportSender,
     pub(super) orders: mpsc::Sender<Order>,
     pub(super) guard: Child,
@@ -75,9 +79,11 @@ pub(super) async fn wait_for_signal(mut running: Running) -> anyhow::Result<()> 
         }
     }
     tracing::info!("received a stop signal; handing over");
-    let limit = membership::give_up_vote_within(&running.raft.timing()) + REST_OF_STOP;
+    let limit =
+        membership::give_up_vote_within(&running.raft.timing()) + CHECKED_WITHIN + REST_OF_STOP;
     let micros = u32::try_from(limit.as_micros()).unwrap_or(u32::MAX);
     let _ = sd_notify::notify(&[NotifyState::Stopping, NotifyState::ExtendTimeoutUsec(micros)]);
+    standbys::wait_until_started(&running.view).await;
     stop(running).await
 }
 

@@ -1,6 +1,6 @@
 //! All printing goes through this module: data to stdout, messages to stderr.
 
-use std::io::{ErrorKind, IsTerminal, Write};
+use std::io::{BufWriter, ErrorKind, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::process::ExitCode;
 
@@ -14,6 +14,17 @@ pub fn data(text: &str) -> anyhow::Result<()> {
         true => stdout.flush(),
         false => stdout.write_all(b"\n"),
     });
+    ignore_closed_pipe(written)
+}
+
+/// Like [`data`], for JSON that is too long to be held as text.
+pub fn pretty_json(value: &impl serde::Serialize) -> anyhow::Result<()> {
+    let mut stdout = BufWriter::with_capacity(1 << 16, std::io::stdout().lock());
+    let written = serde_json::to_writer_pretty(&mut stdout, value).map_err(std::io::Error::from);
+    ignore_closed_pipe(written.and_then(|()| stdout.write_all(b"\n")).and_then(|()| stdout.flush()))
+}
+
+fn ignore_closed_pipe(written: std::io::Result<()>) -> anyhow::Result<()> {
     match written {
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
         other => Ok(other?),

@@ -47,10 +47,10 @@ impl Handle {
         self.news.subscribe()
     }
 
-    /// Explains the placement of a group. `None` if this node does not lead.
-    pub async fn explain(&self, group: GroupId) -> Option<Explanation> {
+    /// Explains the placement of each group. `None` if this node does not lead.
+    pub async fn explain(&self, groups: Vec<GroupId>) -> Option<Vec<Explanation>> {
         let _turn = self.explaining.lock().await;
-        self.request(|answer| Event::Explain(group, answer)).await?
+        self.request(|answer| Event::Explain(groups, answer)).await?
     }
 
     /// Delivers a report. Returns false if this node does not lead.

@@ -36,7 +36,7 @@ enum Event {
     Report(NodeId, ReportMessage, oneshot::Sender<Reply>),
     Release(NodeId, Leases, Cause, oneshot::Sender<Reply>),
     Died(NodeId, Leases),
-    Explain(GroupId, oneshot::Sender<Option<Explanation>>),
+    Explain(Vec<GroupId>, oneshot::Sender<Option<Vec<Explanation>>>),
     Settled(u64, Settled),
     /// The timer fired, the state changed, or a [`KeepLeading`] began or ended.
     Wake,
@@ -161,8 +161,8 @@ impl Governor {
                 self.recorder.handle_died(node, now, unix_ms());
                 self.leader.handle_died(node, leases);
             }
-            Event::Explain(group, answer) => {
-                drop(answer.send(self.leader.explain(group, now, unix_ms())))
+            Event::Explain(groups, answer) => {
+                drop(answer.send(self.leader.explain(&groups, now, unix_ms())))
             }
             Event::Settled(proposal, settled) => self.leader.handle_settled(proposal, settled),
             Event::Wake => {}

@@ -8,26 +8,31 @@ use leasehold_daemon::api::status::host_report::HostReport;
 use leasehold_daemon::member::cluster_file::ClusterFile;
 use leasehold_daemon::support::utc::utc;
 use leasehold_node_config::redact::Redactor;
-use leasehold_node_core::observability::status::Status;
 use leasehold_proto::control::{
-    EventsRequest, ExplainRequest, ExportRequest, HistoryRequest, HostReportRequest,
-    KernelTableRequest,
+    EventsRequest, ExportRequest, HistoryRequest, HostReportRequest, KernelTableRequest,
 };
-use serde_json::{Value, json};
+use leasehold_raft::clock::unix_ms;
+use serde::Serialize;
+use serde_json::value::{RawValue, to_raw_value};
 
-use super::members::{Opened, in_time, reply};
-use crate::support::client::Client;
+use super::members::{Opened, Status, in_time, reply};
+use super::redacted::Redacted;
+use crate::commands::explain::explain_all;
+use crate::support::client::{CallError, Client};
 
 /// The latest revisions are included. The others are read only to learn their secrets.
 const REVISIONS_SHOWN: usize = 3;
 
 const EXPLANATIONS_MAX: usize = 50;
 
+/// JSON stays text until it is printed. As a tree it would take ten times the memory.
+pub(super) type Json = Box<RawValue>;
+
 #[derive(Default)]
 pub(super) struct Bundle {
     pub(super) redactor: Redactor,
     /// By member and topic. These still have secrets.
-    members: BTreeMap<String, BTreeMap<&'static str, Value>>,
+    members: BTreeMap<String, BTreeMap<&'static str, Json>>,
     /// The lines of revisions and cluster files, without secrets.
     documents: BTreeMap<String, Vec<String>>,
     /// The number and time of each revision that was read. After a fork, numbers are ambiguous.
@@ -44,7 +49,7 @@ impl Bundle {
         self.members.get(member).is_some_and(|topics| topics.contains_key(topic))
     }
 
-    pub(super) fn add(&mut self, member: &str, topic: &'static str, value: anyhow::Result<Value>) {
+    pub(super) fn add(&mut self, member: &str, topic: &'static str, value: anyhow::Result<Json>) {
         match value {
             Ok(value) => {
                 self.members.entry(member.to_owned()).or_default().extend([(topic, value)])
@@ -68,9 +73,9 @@ impl Bundle {
         if !status.virtual_servers.is_empty()
             && let Ok(table) = reply(client.kernel_table(KernelTableRequest {})).await
         {
-            self.add(name, "ipvs", serde_json::from_str(&table.json).map_err(Into::into));
+            self.add(name, "ipvs", RawValue::from_string(table.json).map_err(Into::into));
         }
-        self.add(name, "status", serde_json::from_str(&json).map_err(Into::into));
+        self.add(name, "status", RawValue::from_string(json).map_err(Into::into));
         let host = reply(client.host_report(HostReportRequest {})).await;
         match host.and_then(|host| Ok(serde_json::from_str(&host.json)?)) {
             Ok(host) => self.add_host(name, host),
@@ -88,7 +93,7 @@ impl Bundle {
         if let Some(journal) = host.topics.get_mut("journal") {
             journal.retain(|line| begins_message(line));
         }
-        self.add(name, "host", Ok(json!(host.topics)));
+        self.add(name, "host", to_raw_value(&host.topics).map_err(Into::into));
     }
 
     /// A file that would be refused is left out, since any of its values may be a misplaced secret.
@@ -104,7 +109,7 @@ impl Bundle {
     }
 
     /// Lists the member's revisions, and reads those that no other member had.
-    async fn history(&mut self, client: &mut Client) -> anyhow::Result<Value> {
+    async fn history(&mut self, client: &mut Client) -> anyhow::Result<Json> {
         let history = reply(client.history(HistoryRequest { local: true, limit: 0 })).await?;
         let mut lines = Vec::new();
         // The oldest comes first, because the next change may drop it.
@@ -116,7 +121,8 @@ impl Bundle {
             if self.revisions.contains(&(number, at)) {
                 continue;
             }
-            let request = ExportRequest { local: true, revision: Some(number) };
+            let request =
+                ExportRequest { local: true, revision: Some(number), may_hide_secrets: false };
             let exported = reply(client.export(request)).await?.toml;
             let text =
                 self.redactor.document(&exported).map_err(|why| anyhow!("{title}: {why}"))?;
@@ -125,20 +131,47 @@ impl Bundle {
                 self.add_document(title, &text);
             }
         }
-        Ok(lines.into())
+        Ok(to_raw_value(&lines)?)
     }
 
-    pub(super) fn redacted(self) -> anyhow::Result<Value> {
+    /// What could not be read, without secrets.
+    pub(super) fn gaps(&self) -> Vec<String> {
+        self.missing.iter().map(|gap| self.redactor.message(gap)).collect()
+    }
+
+    /// The bundle as it is printed. Its secrets are removed while it is serialized.
+    pub(super) fn redacted(&self) -> anyhow::Result<impl Serialize> {
         if self.members.is_empty()
             && let Some(gap) = self.missing.first()
         {
             bail!("the bundle would lack {gap}");
         }
-        let mut bundle = json!({ "members": self.members, "missing": self.missing });
-        redact(&self.redactor, &mut bundle);
-        bundle["documents"] = json!(self.documents);
-        Ok(bundle)
+        let members = self.members.iter().map(|(name, topics)| {
+            (
+                name,
+                topics
+                    .iter()
+                    .map(|(topic, json)| (*topic, Redacted::new(&self.redactor, json)))
+                    .collect(),
+            )
+        });
+        Ok(Printed {
+            created: utc(unix_ms()),
+            documents: &self.documents,
+            members: members.collect(),
+            missing: self.gaps(),
+            version: env!("CARGO_PKG_VERSION"),
+        })
     }
+}
+
+#[derive(Serialize)]
+struct Printed<'a> {
+    created: String,
+    documents: &'a BTreeMap<String, Vec<String>>,
+    members: BTreeMap<&'a String, BTreeMap<&'static str, Redacted<'a>>>,
+    missing: Vec<String>,
+    version: &'static str,
 }
 
 /// Whether a line of the journal begins a message. Other lines may quote a file: journalctl indents
@@ -149,36 +182,25 @@ fn begins_message(line: &str) -> bool {
     !line.starts_with(' ') && line.split_once("]: ").is_some_and(is_message)
 }
 
-fn redact(redactor: &Redactor, value: &mut Value) {
-    match value {
-        Value::String(text) => *text = redactor.message(text),
-        Value::Array(items) => items.iter_mut().for_each(|item| redact(redactor, item)),
-        Value::Object(fields) => fields.values_mut().for_each(|field| redact(redactor, field)),
-        Value::Null | Value::Bool(_) | Value::Number(_) => {}
-    }
-}
-
-async fn events(client: &mut Client) -> anyhow::Result<Value> {
+async fn events(client: &mut Client) -> anyhow::Result<Json> {
     let mut stream = reply(client.events(EventsRequest::default())).await?;
     let mut lines = Vec::new();
     while let Some(event) = stream.message().await? {
         lines.push(format!("{} {}", utc(event.at_unix_ms), event.text));
     }
-    Ok(lines.into())
+    Ok(to_raw_value(&lines)?)
 }
 
 /// Explains the first instances, beginning with those that nobody serves.
-async fn explanations(client: &mut Client, status: &Status) -> anyhow::Result<Value> {
+async fn explanations(client: &mut Client, status: &Status) -> anyhow::Result<Json> {
     let all = status.instances.iter();
-    let mut lines = Vec::new();
     let unserved = all.clone().filter(|instance| instance.unserved.is_some());
     let served = all.filter(|instance| instance.unserved.is_none());
-    for instance in unserved.chain(served).take(EXPLANATIONS_MAX) {
-        let request = ExplainRequest { instance: instance.name.clone() };
-        let explained = reply(client.explain(request)).await?;
-        lines.extend(explained.text.lines().map(str::to_owned));
-    }
-    Ok(lines.into())
+    let names = unserved.chain(served).take(EXPLANATIONS_MAX).map(|instance| instance.name.clone());
+    let explained =
+        in_time(explain_all(client, &Vec::from_iter(names))).await?.map_err(CallError)?;
+    let lines = Vec::from_iter(explained.iter().flat_map(|explanation| explanation.text.lines()));
+    Ok(to_raw_value(&lines)?)
 }
 
 #[cfg(test)]
@@ -193,7 +215,7 @@ mod tests {
         let (mut bundle, mut host) = (Bundle::default(), HostReport::default());
         host.topics.insert("journal".to_owned(), journal);
         bundle.add_host("ds1", host);
-        let text = bundle.redacted().unwrap().to_string();
+        let text = serde_json::to_string(&bundle.redacted().unwrap()).unwrap();
         assert!(text.contains("refused") && !text.contains("S3"), "{text}");
     }
 }

@@ -6,16 +6,19 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use leasehold_daemon::member::cluster_file::ClusterFile;
 use leasehold_daemon::member::dial;
-use leasehold_daemon::support::status::decode;
-use leasehold_node_core::observability::status::{Member, Status};
+use leasehold_node_core::observability::status::{self, Member};
 use leasehold_proto::control::StatusRequest;
 use leasehold_raft::identity::{Identity, Settings};
+use serde::de::IgnoredAny;
 use tonic::transport::Channel;
 
 use crate::support::client::{CallError, Client, RESPONSE_LIMIT, Target};
 
 /// How long a member may take for a connection, or for a reply.
 const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The virtual servers are only counted, since there may be thousands.
+pub(super) type Status = status::Status<Vec<IgnoredAny>>;
 
 /// A member that has replied.
 pub(super) struct Opened {
@@ -82,7 +85,8 @@ pub(super) async fn open(
     let mut client =
         Client::new(in_time(channel).await??).max_decoding_message_size(RESPONSE_LIMIT);
     let json = reply(client.status(StatusRequest::default())).await?.json;
-    Ok(Opened { client, status: decode(&json)?, json })
+    let status = serde_json::from_str(&json).context("reading the daemon's status")?;
+    Ok(Opened { client, status, json })
 }
 
 pub(super) async fn reply<T>(

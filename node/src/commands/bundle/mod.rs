@@ -5,6 +5,7 @@
 
 mod collect;
 mod members;
+mod redacted;
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -13,16 +14,13 @@ use futures::future::join_all;
 use leasehold_daemon::api::status::host_report::{HostReport, output};
 use leasehold_daemon::member::cluster_file::ClusterFile;
 use leasehold_daemon::support::out;
-use leasehold_daemon::support::utc::utc;
-use leasehold_raft::clock::unix_ms;
 use leasehold_raft::identity::Identity;
-use serde_json::{Value, json};
 use tokio::process::Command;
 
 use super::run::default_cluster_file;
 use crate::commands::need_root;
 use crate::support::client::Target;
-use collect::Bundle;
+use collect::{Bundle, Json};
 use members::Members;
 
 const DOCTOR_TIMEOUT: Duration = Duration::from_secs(60);
@@ -36,11 +34,9 @@ pub(crate) fn bundle(target: &Target, cluster_file: Option<PathBuf>) -> anyhow::
     let bundle = runtime.block_on(gather(target, cluster_file.as_deref()));
     // A name lookup may still hang.
     runtime.shutdown_background();
-    let mut document = bundle?.redacted()?;
-    document["created"] = json!(utc(unix_ms()));
-    document["version"] = json!(env!("CARGO_PKG_VERSION"));
-    out::data(&serde_json::to_string_pretty(&document)?)?;
-    for gap in document["missing"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+    let bundle = bundle?;
+    out::pretty_json(&bundle.redacted()?)?;
+    for gap in bundle.gaps() {
         out::note(&format!("missing: {}", gap.replace(char::is_control, " ")));
     }
     out::note(
@@ -99,7 +95,7 @@ async fn gather(target: &Target, cluster_file: Option<&Path>) -> anyhow::Result<
 }
 
 /// Runs `doctor` as a process, because its checks can block on a broken machine.
-async fn doctor(data_dir: &Path) -> anyhow::Result<Value> {
+async fn doctor(data_dir: &Path) -> anyhow::Result<Json> {
     need_root("it needs root")?;
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["doctor", "--json", "--data-dir"]).arg(data_dir);

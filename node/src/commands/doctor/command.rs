@@ -22,9 +22,10 @@ pub(crate) fn run(target: &Target, args: &Doctor) -> anyhow::Result<()> {
         return remove(target, path);
     }
     let report = target.call(async |mut client| {
-        let status = client.status(StatusRequest::default()).await?.into_inner().json;
-        let toml =
-            client.export(ExportRequest { local: true, revision: None }).await?.into_inner().toml;
+        let brief = StatusRequest { without_virtual_servers: true, ..StatusRequest::default() };
+        let status = client.status(brief).await?.into_inner().json;
+        let own = ExportRequest { local: true, ..ExportRequest::default() };
+        let toml = client.export(own).await?.into_inner().toml;
         Ok((status, toml))
     });
     let report = match report {

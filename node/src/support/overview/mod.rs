@@ -32,7 +32,7 @@ pub(crate) fn status(sheet: &mut Sheet, status: &Status, shows_all: bool) {
     copies(sheet, &status.instances);
     adverts(sheet, &shown, status);
     sheet.gap();
-    nodes(sheet, &status.nodes);
+    nodes(sheet, &status.nodes, shows_all);
     let rows = |server: &VirtualServer| 1 + server.real_servers.len();
     let has_fault = |server: &VirtualServer| {
         !server.quorum
@@ -51,8 +51,8 @@ pub(crate) fn status(sheet: &mut Sheet, status: &Status, shows_all: bool) {
     let Cluster { id, term, revision, .. } = cluster;
     let leader = leader(cluster);
     let armed = if cluster.armed { "  armed" } else { "" };
-    let line =
-        format!("cluster {id}  revision {revision}  term {term}  Raft leader {leader}{armed}");
+    let term = if shows_all { format!("  term {term}") } else { String::new() };
+    let line = format!("cluster {id}  revision {revision}{term}  Raft leader {leader}{armed}");
     sheet.line(Tone::Dim, &line);
 }
 
@@ -99,8 +99,10 @@ fn leader(cluster: &Cluster) -> String {
     }
 }
 
-pub(crate) fn nodes(sheet: &mut Sheet, nodes: &[Member]) {
+pub(crate) fn nodes(sheet: &mut Sheet, nodes: &[Member], shows_ids: bool) {
     let mut rows = vec![heading(["MEMBER", "ID", "ROLE", "VOTER", "STATE", "ADDRESS", "VERSION"])];
+    let mut nodes = Vec::from_iter(nodes);
+    nodes.sort_by_key(|node| &node.name);
     for node in nodes {
         let absent = node.absent.as_ref();
         let state = match node.state.as_str() {
@@ -132,6 +134,10 @@ pub(crate) fn nodes(sheet: &mut Sheet, nodes: &[Member]) {
             // One cell for both, so that the row fits the table's width.
             plain(format!("{version}  {}", since.unwrap_or_default()).trim()),
         ]);
+    }
+    let mut rows = Vec::from_iter(rows.into_iter().map(Vec::from));
+    if !shows_ids {
+        rows.iter_mut().for_each(|row| drop(row.remove(1)));
     }
     sheet.table(&rows);
 }

@@ -102,8 +102,18 @@ fn two_hundred_instances_fit_a_screen_with_the_unserved_first() {
 #[test]
 fn a_member_that_does_not_respond_is_unreachable() {
     let mut sheet = Sheet::default();
-    nodes(&mut sheet, &[typed(json!({"name": "ds2", "state": "silent"}))]);
+    nodes(&mut sheet, &[typed(json!({"name": "ds2", "state": "silent"}))], false);
     assert!(sheet.text.contains("unreachable"), "{}", sheet.text);
+}
+
+#[test]
+fn members_are_sorted_by_name() {
+    let members =
+        [("ds3", 8), ("ds2", 10)].map(|(name, id)| typed(json!({"name": name, "id": id})));
+    let mut sheet = Sheet::default();
+    nodes(&mut sheet, &members, false);
+    let text = sheet.text;
+    assert!(text.find("ds2") < text.find("ds3") && !text.contains("ID"), "{text}");
 }
 
 #[test]

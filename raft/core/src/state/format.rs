@@ -4,6 +4,8 @@
 //! So each daemon announces at startup the latest format that it reads. An entry is proposed only
 //! once all members read its format.
 
+use leasehold_model::Override;
+
 use super::config_format::{format_of_all, format_of_change};
 use super::{Command, FIRST, Member, State};
 
@@ -19,6 +21,9 @@ pub const OLDEST_RELEASE: &str = "0.6.0";
 
 /// The first format with `last_server_grace_ms`.
 pub const LAST_SERVER_GRACE: u8 = 13;
+
+/// The first format with [`Override::Reset`].
+const RESET_OVERRIDE: u8 = 13;
 
 impl Command {
     /// The format in which this command is written.
@@ -37,6 +42,9 @@ impl Command {
                 Self::Apply { config, .. } => format = format.max(format_of_all([&**config])),
                 Self::Revise(part) => {
                     format = part.changes.iter().map(format_of_change).fold(format, u8::max);
+                }
+                Self::Override { word: Some(Override::Reset), .. } => {
+                    format = format.max(RESET_OVERRIDE);
                 }
                 // A new command needs an arm of its own, with a format that no release reads yet.
                 Self::Found { .. }
@@ -137,7 +145,11 @@ impl State {
     pub fn format(&self) -> u8 {
         let draft = self.draft.iter().map(|draft| &*draft.config);
         let previous = self.unconfirmed.iter().map(|change| &*change.config);
-        format_of_all(self.history.documents().chain(draft).chain(previous).chain([&*self.config]))
+        let documents =
+            self.history.documents().chain(draft).chain(previous).chain([&*self.config]);
+        let removed = self.unconfirmed.iter().flat_map(|change| change.overrides.values());
+        let has_reset = self.overrides.values().chain(removed).any(|word| *word == Override::Reset);
+        format_of_all(documents).max(if has_reset { RESET_OVERRIDE } else { OLDEST_PEER })
     }
 }
 

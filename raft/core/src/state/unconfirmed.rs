@@ -23,7 +23,7 @@ pub struct Unconfirmed {
     bytes: u64,
     /// The overrides of the real servers that the change removed.
     #[serde(with = "pairs")]
-    overrides: Arc<Overrides>,
+    pub(super) overrides: Arc<Overrides>,
     /// The pins of the instances that the change removed.
     pins: BTreeMap<String, NodeId>,
 }

@@ -92,3 +92,17 @@ fn a_real_server_is_up_only_where_its_check_has_passed() -> Result<()> {
     }
     Ok(())
 }
+
+/// One call explains up to 128 instances.
+#[test]
+fn explain_has_each_of_many_instances_once() -> Result<()> {
+    let cluster = Cluster::start(&Plan { directors: 1, ..Plan::new(find_binary()?) })?;
+    let names = Vec::from_iter((101..=240).map(|nth| format!("vi{nth}")));
+    let of = |(nth, name): (u8, &String)| instance(name, nth, &[[192, 168, 1, nth].into()]);
+    cluster.apply("toml", &(101..).zip(&names).map(of).collect::<String>())?;
+    let output = cluster.cli(0, &["explain", "--json"])?;
+    let name_in =
+        |line| serde_json::from_str::<serde_json::Value>(line).expect(line)["instance"].take();
+    assert_eq!(Vec::from_iter(output.lines().map(name_in)), names);
+    Ok(())
+}

@@ -15,6 +15,7 @@ const SYSCTLS_ON: Expiry = Expiry { nodest_conn: true, quiescent_template: true 
 pub(super) enum Fault {
     None,
     Drained,
+    Reset,
     Disabled,
     Down,
     Dead,
@@ -31,7 +32,11 @@ pub(super) fn pool() -> VirtualServer {
 
 pub(super) fn failing(server: VirtualServer, fault: Fault) -> Table {
     let first = server.real_servers[0].address;
-    let overridden = [(Fault::Drained, Override::Drain), (Fault::Disabled, Override::Disable)];
+    let overridden = [
+        (Fault::Drained, Override::Drain),
+        (Fault::Reset, Override::Reset),
+        (Fault::Disabled, Override::Disable),
+    ];
     let overridden = overridden.into_iter().filter(|(cause, _)| *cause == fault);
     let overrides: Overrides =
         overridden.map(|(_, overridden)| (RealName::new(&server, first), overridden)).collect();
@@ -276,4 +281,19 @@ fn in_nftables_only_a_failed_servers_clients_are_hashed_anew() {
     assert_eq!(hashes(Fault::None), all);
     let fallback = ["0 2", "1 3"].map(|pair| format!("mod 2 seed 0x1ea5e402 {pair}"));
     assert_eq!(hashes(Fault::Down), [&all[1..], &fallback].concat());
+}
+
+#[test]
+fn a_reset_ends_all_connections_even_if_a_failure_would_not() {
+    let server = VirtualServer { end_connections: EndConnections::Never, ..pool() };
+    let table = failing(server, Fault::Reset);
+    let service = table.values().next().unwrap();
+    assert_eq!(service.quiescent[&at(FIRST)].ending, Ending::Everything);
+    assert_eq!(service.quiescent.len(), 1);
+}
+
+#[test]
+fn a_service_with_several_protocols_is_not_named_by_its_mark() {
+    let table = failing(mixed(), Fault::None);
+    assert_eq!(Vec::from_iter(table.iter().map(|(key, it)| it.name(*key))), ["10.0.0.1:80"]);
 }

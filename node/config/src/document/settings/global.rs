@@ -35,7 +35,8 @@ pub(super) fn global() -> Settings<Global> {
         long_vip_lifetime: boolean(),
         /// Notify FIFOs, mail, webhooks, and the default user of scripts.
         alerts: alerts().table("[global.alerts]").layout(Section),
-        /// The packet forwarder. `"auto"` uses IPVS if the kernel has it, and nftables otherwise.
+        /// The packet forwarder. `"auto"` uses IPVS if the kernel has it. Otherwise it uses nftables,
+        /// unless firewalld runs.
         dataplane: choice([
             ("auto", Dataplane::Auto),
             ("ipvs", Dataplane::Ipvs),

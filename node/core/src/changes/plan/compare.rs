@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 
 use leasehold_model::{Config, Global, RealServer, VirtualServer};
 use leasehold_node_config::document;
+use leasehold_node_config::redact::Redactor;
 use toml::{Table, Value};
 
 use super::{Change, Setting, What};
@@ -12,6 +13,20 @@ use super::{Change, Setting, What};
 /// The sections that differ: `global` first, then each kind of section sorted by name.
 #[must_use]
 pub fn changes(before: &Config, after: &Config) -> Vec<Change> {
+    compare(before, after, to_table)
+}
+
+/// Like [`changes`], but the result neither shows a value that may be secret, nor depends on one.
+#[must_use]
+pub fn public_changes(before: &Config, after: &Config) -> Vec<Change> {
+    compare(before, after, |config| {
+        let mut table = to_table(config);
+        Redactor::default().table(&mut table);
+        table
+    })
+}
+
+fn compare(before: &Config, after: &Config, to_table: fn(&Config) -> Table) -> Vec<Change> {
     let (less, more) = differing(before, after);
     let mut all = Vec::new();
     let (old, new) = (to_table(&less), to_table(&more));
@@ -24,7 +39,8 @@ pub fn changes(before: &Config, after: &Config) -> Vec<Change> {
     for kind in
         ["instance", "sync_group", "script", "endpoint", "process", "file", "virtual_server_group"]
     {
-        for (name, was, is) in pairs(table(&old, kind, &none), table(&new, kind, &none)) {
+        let sections = pairs(table(&old, kind, &none), table(&new, kind, &none));
+        for (name, was, is) in sections.filter(|(_, was, is)| was != is) {
             all.push(change(
                 kind,
                 name,
@@ -33,7 +49,9 @@ pub fn changes(before: &Config, after: &Config) -> Vec<Change> {
             ));
         }
     }
-    for (name, was, is) in pairs(servers(&less, &old), servers(&more, &new)) {
+    for (name, was, is) in
+        pairs(servers(&less, &old), servers(&more, &new)).filter(is_written_differently)
+    {
         let real_servers = real_servers(real(was, &none), real(is, &none));
         let [was, is] = [was, is].map(|side| Some(without(side?.1, "real_server")));
         all.push(Change {
@@ -128,13 +146,18 @@ fn real<'a>(of: Option<(&'a VirtualServer, &'a Table)>, none: &'a Table) -> Real
 }
 
 fn real_servers(old: RealServers<'_>, new: RealServers<'_>) -> Vec<Change> {
-    let changed = pairs(old, new)
-        .filter(|(_, was, is)| was.map(|(real, _)| real) != is.map(|(real, _)| real));
-    let all = changed.map(|(address, was, is)| {
+    let all = pairs(old, new).filter(is_written_differently).map(|(address, was, is)| {
         let [was, is] = [was, is].map(|side| Some(without(side?.1, "address")));
         change("real_server", &address.to_string(), was.as_ref(), is.as_ref())
     });
     all.collect()
+}
+
+/// One side of a comparison: an item and its TOML form, if that side has the item.
+type Side<'a, T> = Option<(&'a T, &'a Table)>;
+
+fn is_written_differently<K, T>((_, was, is): &(K, Side<'_, T>, Side<'_, T>)) -> bool {
+    was.map(|(_, table)| table) != is.map(|(_, table)| table)
 }
 
 fn without(table: &Table, key: &str) -> Table {

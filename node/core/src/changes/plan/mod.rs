@@ -27,7 +27,7 @@ mod tests;
 use serde::{Deserialize, Serialize};
 
 pub use added_vips::{LinkVips, added_vips};
-pub use compare::changes;
+pub use compare::{changes, public_changes};
 pub use hints::{hints, ignored_weight, slow_check_hint};
 pub use interfaces::missing_interfaces;
 pub use member_routes::{MemberRoutes, RoutingChange};

@@ -1,22 +1,23 @@
 //! Judges an override of a real server, by the rule with which the holder counts a pool's quorum.
 
+use std::net::SocketAddr;
+
 use leasehold_dataplane_core::health::{Findings, Health, Verdict};
 use leasehold_model::{
     BootNanos, Config, Override, Overrides, RealName, RealServer, VirtualServer,
 };
 
-/// Says why the virtual server of `name` would go down, if it is up and `word` becomes that real
-/// server's override.
+/// Says why `server` would go down, if it is up and `word` becomes the override of its real servers
+/// at `addresses`.
 #[must_use]
 pub fn outage_by_override(
     config: &Config,
     overrides: &Overrides,
-    (name, word): (&RealName, Option<Override>),
-    is_failed: impl Fn(&VirtualServer, &RealServer) -> bool,
+    (server, addresses, word): (&VirtualServer, &[SocketAddr], Option<Override>),
+    is_failed: impl Fn(&RealServer) -> bool,
 ) -> Option<String> {
-    let (server, _) = config.real_server(name)?;
     let finding = |real: &RealServer| {
-        let verdict = if is_failed(server, real) { Verdict::Down } else { Verdict::Up };
+        let verdict = if is_failed(real) { Verdict::Down } else { Verdict::Up };
         ((server.key(), real.address), verdict.into())
     };
     let findings: Findings = server.real_servers.iter().map(finding).collect();
@@ -25,16 +26,17 @@ pub fn outage_by_override(
     health.handle_config(&pool, &findings, overrides, BootNanos(0));
     let was_up = health.has_quorum(server);
 
-    let mut after = overrides.clone();
-    match word {
-        Some(word) => after.insert(name.clone(), word),
-        None => after.remove(name),
-    };
+    let own = overrides.range(RealName::all_of(&server.key()));
+    let kept = own.filter(|(name, _)| !addresses.contains(&name.address));
+    let set = addresses.iter().filter_map(|real| Some((RealName::new(server, *real), word?)));
+    let after = kept.map(|(name, word)| (name.clone(), *word)).chain(set).collect();
     health.handle_overrides(&pool, &after);
     (was_up && !health.has_quorum(server)).then(|| {
-        let why = match server.quorum {
-            0 | 1 => format!("{} is its last usable real server", name.address),
-            quorum => format!("it needs {} for its quorum of {quorum}", name.address),
+        let named = Vec::from_iter(addresses.iter().map(ToString::to_string)).join(" and ");
+        let why = match (server.quorum, addresses) {
+            (0 | 1, [_]) => format!("{named} is its last usable real server"),
+            (0 | 1, _) => format!("it has no usable real server but {named}"),
+            (quorum, _) => format!("it needs {named} for its quorum of {quorum}"),
         };
         format!("virtual server {} would go down ({why})", server.name())
     })
@@ -57,7 +59,7 @@ mod tests {
         let [first, second] =
             [0, 1].map(|nth| RealName::new(server, server.real_servers[nth].address));
         let overrides = other.map(|other| (second, other)).into_iter().collect();
-        outage_by_override(&config, &overrides, (&first, word), |_, real| {
+        outage_by_override(&config, &overrides, (server, &[first.address], word), |real| {
             failed.contains(&&*real.address.ip().to_string())
         })
     }
@@ -81,6 +83,16 @@ mod tests {
     #[test]
     fn a_pool_that_is_down_already_blocks_nothing() {
         assert_eq!(outage(WEB, Some(Override::Drain), None, &["10.0.0.8", "10.0.0.9"]), None);
+    }
+
+    #[test]
+    fn real_servers_that_are_drained_together_do_not_stand_in_for_each_other() {
+        let config = read(WEB);
+        let server = config.virtual_servers.iter().next().unwrap();
+        let both = Vec::from_iter(server.real_servers.iter().map(|real| real.address));
+        let drain = (server, &both[..], Some(Override::Drain));
+        let why = outage_by_override(&config, &Overrides::new(), drain, |_| false).unwrap();
+        assert!(why.ends_with("no usable real server but 10.0.0.8:80 and 10.0.0.9:80)"), "{why}");
     }
 
     #[test]

@@ -382,3 +382,26 @@ fn an_interface_that_no_director_has_gets_one_warning() {
         assert!(actual.len() == 1 && actual[0].contains(&wanted), "{actual:?}");
     }
 }
+
+#[test]
+fn public_changes_do_not_tell_a_right_guess_from_a_wrong_one() {
+    let config = |secret: &str, weight: u8| {
+        read(&format!(
+            "[global.alerts]\nwebhook = ['https://example.org/{secret}']\n\
+             [script.chk]\nscript = '/bin/check {secret}'\n\
+             [instance.web]\nvirtual_router_id = 51\ninterface = 'eth0'\n\
+             virtual_ipaddress = ['192.0.2.1/24']\n\
+             authentication = {{ auth_type = 'PASS', auth_pass = '{secret}' }}\n\
+             [[virtual_server]]\naddress = '192.0.2.1:80'\nreal_server = [\n\
+             {{ address = '10.0.0.8:80', weight = {weight} }},\n\
+             {{ address = '10.0.0.9:80', check = [{{ type = 'misc', script = '/bin/x {secret}' }}] }}]\n"
+        ))
+    };
+    let running = config("sesame", 1);
+    assert_eq!(changes(&running, &config("a-guess", 1)).len(), 4);
+    assert_eq!(public_changes(&running, &config("a-guess", 1)), []);
+    let [right, wrong] = ["sesame", "a-guess"].map(|it| public_changes(&running, &config(it, 2)));
+    assert!(right == wrong && right.len() == 1, "{wrong:?}");
+    let removal = format!("{:?}", public_changes(&running, &Config::default()));
+    assert!(removal.contains("(hidden)") && !removal.contains("sesame"), "{removal}");
+}

@@ -266,12 +266,17 @@ impl Leader {
     /// Explains the placement of a group. `None` if this node does not lead, or the group does not
     /// exist.
     #[must_use]
-    pub fn explain(&self, group: GroupId, now: BootNanos, unix_ms: u64) -> Option<Explanation> {
+    pub fn explain(
+        &self,
+        groups: &[GroupId],
+        now: BootNanos,
+        unix_ms: u64,
+    ) -> Option<Vec<Explanation>> {
         self.term?;
         let is_over = |group, _| self.is_over(group, now);
         let input =
             PlacementInput::new(&self.state, &self.reports, is_over).with_wall_clock(unix_ms);
-        self.placer.explain(&input.directors(), &input.slots(), self.node, now, group)
+        self.placer.explain(&input.directors(), &input.slots(), self.node, now, groups)
     }
 
     /// Takes over a cluster that version 0.1.0 has stored, once no member is too old any more.

@@ -162,6 +162,9 @@ pub struct Node {
     pub removed: bool,
     /// Whether it has applied the log up to its own start.
     pub started: bool,
+    /// It lacks the first result of a check that a takeover would wait for.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub starting: bool,
     /// It reaches the leader, but the leader does not reach it.
     pub unreached: bool,
 }

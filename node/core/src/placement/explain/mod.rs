@@ -57,8 +57,8 @@ pub enum Holding {
 }
 
 impl Placer {
-    /// Explains the placement of `group`, without changing any state. `None` if there is no such
-    /// group.
+    /// Explains the placement of each of the `groups`, without changing any state. They share one
+    /// forecast, which is most of the work. `None` if a group does not exist.
     #[must_use]
     pub fn explain(
         &self,
@@ -66,36 +66,22 @@ impl Placer {
         slots: &[PlacementSlot<'_>],
         leader: NodeId,
         now: BootNanos,
-        group: GroupId,
-    ) -> Option<Explanation> {
-        let index = slots.iter().position(|slot| slot.group == group)?;
-        let slot = &slots[index];
+        groups: &[GroupId],
+    ) -> Option<Vec<Explanation>> {
+        let index_of = |group: &GroupId| slots.iter().position(|slot| slot.group == *group);
+        let indices = groups.iter().map(index_of).collect::<Option<Vec<_>>>()?;
+        let last = *indices.iter().max()?;
         let rounds = (RULINGS_MAX / slots.len()).clamp(ROUNDS_MIN, FORECAST_ROUNDS);
         let forecast = self.clone().forecast(directors, slots.to_vec(), leader, now, rounds);
         let mut board = Board::new(directors, slots, leader);
-        let successor = board.successors(index + 1)[index];
-        let writer = Writer { placer: self, board: &board, forecast: &forecast, index, slot, now };
-        let (holding, parts, mut next) = match slot.owner {
-            Some(_) => writer.shared(),
-            None => {
-                let parts = directors.iter().filter_map(|member| writer.part(index, member.node));
-                (writer.holding(), parts.collect(), writer.next(successor))
-            }
+        let successors = board.successors(last + 1);
+        let explain = |index: usize| {
+            let slot = &slots[index];
+            let writer =
+                Writer { placer: self, board: &board, forecast: &forecast, index, slot, now };
+            writer.explanation(successors[index])
         };
-        if !forecast.is_complete && forecast.courses[index].moves.is_empty() {
-            next.push("too many moves are pending to foretell all of them".to_owned());
-        }
-        Some(Explanation {
-            instance: slot.name.to_owned(),
-            holding,
-            cause: slot.cause,
-            changed_ago_ms: ms(slot.changed_ago),
-            pin: slot.pin.map(|pin| writer.name(pin)),
-            preempt: slot.preempt(),
-            preempt_delay_ms: slot.preempt_delay_ms(),
-            parts,
-            next,
-        })
+        Some(indices.into_iter().map(explain).collect())
     }
 }
 
@@ -109,6 +95,32 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
+    fn explanation(&self, successor: Option<NodeId>) -> Explanation {
+        let Self { board, forecast, index, slot, .. } = *self;
+        let (holding, parts, mut next) = match slot.owner {
+            Some(_) => self.shared(),
+            None => {
+                let parts =
+                    board.directors.iter().filter_map(|member| self.part(index, member.node));
+                (self.holding(), parts.collect(), self.next(successor))
+            }
+        };
+        if !forecast.is_complete && forecast.courses[index].moves.is_empty() {
+            next.push("too many moves are pending to foretell all of them".to_owned());
+        }
+        Explanation {
+            instance: slot.name.to_owned(),
+            holding,
+            cause: slot.cause,
+            changed_ago_ms: ms(slot.changed_ago),
+            pin: slot.pin.map(|pin| self.name(pin)),
+            preempt: slot.preempt(),
+            preempt_delay_ms: slot.preempt_delay_ms(),
+            parts,
+            next,
+        }
+    }
+
     fn name(&self, node: NodeId) -> String {
         let known = Director::find(self.board.directors, node);
         known

@@ -161,7 +161,8 @@ fn explain_keeps_its_json_fields() {
     world.silence(2);
     let now = world.now;
     let explained = world.with(|placer, all, slots| {
-        serde_json::to_value(placer.explain(all, slots, NodeId(1), now, GroupId(0))).unwrap()
+        serde_json::to_value(&placer.explain(all, slots, NodeId(1), now, &[GroupId(0)]).unwrap()[0])
+            .unwrap()
     });
     let [first, second] = [0, 1].map(|nth| &explained["parts"][nth]);
     assert_eq!(first["impaired"], "no nft");

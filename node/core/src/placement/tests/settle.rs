@@ -96,7 +96,7 @@ impl World {
         self.with(|placer, directors, slots| {
             let lines = |slot: &PlacementSlot<'_>| {
                 let explanation =
-                    placer.explain(directors, slots, LEADER, now, slot.group).unwrap();
+                    placer.explain(directors, slots, LEADER, now, &[slot.group]).unwrap().remove(0);
                 assert_eq!(explanation.parts.len(), directors.len());
                 assert!(slot.owner.is_some() || explanation.to_string().contains("next: "));
                 let is_certain =

@@ -199,7 +199,9 @@ impl World {
     pub(super) fn explain(&mut self) -> String {
         let now = self.now;
         self.with(|placer, directors, slots| {
-            let explanation = placer.explain(directors, slots, LEADER, now, GroupId(0));
+            let explanation = placer
+                .explain(directors, slots, LEADER, now, &[GroupId(0)])
+                .and_then(|mut all| all.pop());
             explanation.unwrap().to_string()
         })
     }

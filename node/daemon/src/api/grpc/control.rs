@@ -28,6 +28,7 @@ use tonic::{Request, Response};
 use super::config::apply::retry;
 use super::config::{ConfigService, watch};
 use super::transport::author::Authors;
+use super::transport::rights::require_role;
 use super::{Reply, events};
 use crate::api::alerts::AlertSender;
 use crate::api::peers::Peers;
@@ -86,10 +87,23 @@ impl Control for ControlService {
     }
 
     async fn export(&self, request: Request<ExportRequest>) -> Reply<ExportResponse> {
-        self.config.read_document(request.into_inner()).await
+        match require_role(&request, "Export") {
+            Ok(()) => self.config.read_document(request.into_inner()).await,
+            Err(_) if request.get_ref().may_hide_secrets => {
+                self.config.read_public_document(request.into_inner()).await
+            }
+            Err(refusal) => Err(refusal),
+        }
     }
 
     async fn apply(&self, request: Request<ApplyRequest>) -> Reply<ApplyResponse> {
+        match require_role(&request, "Apply") {
+            Ok(()) => {}
+            Err(_) if request.get_ref().dry_run => {
+                return self.config.plan_publicly(request.into_inner()).await.map(Response::new);
+            }
+            Err(refusal) => return Err(refusal),
+        }
         let author = self.authors.of(&request, &request.get_ref().author).await?;
         let ApplyRequest { preflight, keep_serving, .. } = *request.get_ref();
         let preflight = self.may_try(&request, keep_serving)? && preflight;

@@ -15,6 +15,7 @@ use crate::api::grpc::forwarding::leader::Leaders;
 use crate::api::grpc::wait::wait_for_reports;
 use crate::api::status::host_report::HostReport;
 use crate::api::status::kernel_table;
+use crate::api::status::virtual_servers::Scope;
 
 impl ControlService {
     pub(super) async fn read_status(&self, request: StatusRequest) -> Reply<StatusResponse> {
@@ -24,11 +25,15 @@ impl ControlService {
         } else if request.served_only {
             let last = view.last_results().await;
             tokio::task::spawn_blocking(move || view.served(&last)).await.map_err(internal)?
+        } else if request.without_virtual_servers {
+            let preview = view.fetch_failover_preview().await;
+            view.status(preview.as_ref(), &view.last_results_of_tracked().await, Scope::None)
         } else {
             let holders =
                 OptionFuture::from(request.with_holders.then(|| view.fetch_holder_views()));
             let (preview, holders) = tokio::join!(view.fetch_failover_preview(), holders);
-            view.status(preview.as_ref(), &view.last_results().await, holders.as_ref())
+            let scope = holders.as_ref().map_or(Scope::Own, Scope::WithHolders);
+            view.status(preview.as_ref(), &view.last_results().await, scope)
         };
         let json = json.map_err(internal)?;
         Ok(Response::new(StatusResponse { json }))
@@ -47,15 +52,14 @@ impl ControlService {
             return reply::read_only(leader.explain(request).await);
         }
         wait_for_reports(&self.view).await;
-        let explained = self.view.explain(&request.instance).await;
+        let explained = self.view.explain(&request).await;
         // The leader may have changed during the wait.
         if explained.is_err()
             && let Some(mut leader) = self.view.find_leader(Leaders::Any).await?
         {
             return reply::read_only(leader.explain(request).await);
         }
-        let (json, text) = explained?;
-        Ok(Response::new(ExplainResponse { json, text }))
+        explained.map(Response::new)
     }
 
     pub(super) async fn read_kernel_table(&self) -> Reply<KernelTableResponse> {

@@ -20,17 +20,23 @@ pub(super) const COMPLETION_TIMEOUT: Duration = Duration::from_secs(10);
 const TERMS_MAX: usize = 3;
 
 impl ControlService {
+    /// The time in which every member that is well replies to a leader.
+    pub(super) fn members_reply_within(&self) -> Duration {
+        self.raft.timing().ttl * 2
+    }
+
     /// Runs a check that needs the leader's knowledge. Returns `None` once it has passed here, or the
     /// next leader, to which the call must go, if the leadership moves meanwhile.
     ///
-    /// A check may fail merely because the members have not replied yet, so it is retried for two ttls.
-    /// Its argument is the time since its first attempt in this term.
+    /// A check may fail merely because the members have not replied yet, so it is retried until
+    /// `limit`. Its argument is the time since its first attempt in this term.
     pub(super) async fn check_as_leader(
         &self,
+        limit: Duration,
         check: impl Fn(Duration) -> Result<(), Status> + Sync,
     ) -> FoundLeader {
         for _ in 0..TERMS_MAX {
-            if let Some(answer) = self.check_within_term(&check).await {
+            if let Some(answer) = self.check_within_term(limit, &check).await {
                 return answer.map(|()| None);
             }
             if let Some(leader) = self.view.leader().await? {
@@ -43,6 +49,7 @@ impl ControlService {
     /// Returns `None` if this node's term as leader has ended, since reports and replies end with it.
     async fn check_within_term(
         &self,
+        limit: Duration,
         check: impl Fn(Duration) -> Result<(), Status>,
     ) -> Option<Result<(), Status>> {
         let own_term = || self.raft.leadership().borrow().own_term();
@@ -55,7 +62,7 @@ impl ControlService {
             if own_term() != Some(term) {
                 return None;
             }
-            if answer.is_ok() || elapsed >= self.raft.timing().ttl * 2 {
+            if answer.is_ok() || elapsed >= limit {
                 return Some(answer);
             }
             tokio::time::sleep(POLL_INTERVAL).await;

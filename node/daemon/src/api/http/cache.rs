@@ -17,7 +17,13 @@ const REST: Rest = Rest::new(9, Duration::from_secs(60));
 const WAIT_COUNTED_MAX: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Default)]
-pub(super) struct Cache(Arc<Mutex<Option<Bytes>>>);
+pub(super) struct Cache(Arc<Mutex<Option<Built>>>);
+
+#[derive(Clone)]
+pub(super) struct Built {
+    pub(super) body: Bytes,
+    pub(super) at: Instant,
+}
 
 impl Cache {
     /// Returns the cached response, or awaits `fetch` and builds a new response with its result. That
@@ -25,7 +31,7 @@ impl Cache {
     pub(super) async fn get<Build: FnOnce() -> Option<String> + Send + 'static>(
         &self,
         fetch: impl Future<Output = Build> + Send + 'static,
-    ) -> Option<Bytes> {
+    ) -> Option<Built> {
         let mut kept = self.0.clone().lock_owned().await;
         if kept.is_some() {
             return kept.clone();
@@ -36,7 +42,8 @@ impl Cache {
             let begun = Instant::now();
             let build = fetch.await;
             let waited = begun.elapsed();
-            *kept = tokio::task::spawn_blocking(build).await.ok()?.map(Bytes::from);
+            let text = tokio::task::spawn_blocking(build).await.ok()?;
+            *kept = text.map(|text| Built { body: text.into(), at: Instant::now() });
             let took = begun.elapsed() - waited.saturating_sub(WAIT_COUNTED_MAX);
             let until = Instant::now() + REST.after(took);
             tokio::spawn(async move {
@@ -63,13 +70,13 @@ mod tests {
             cache.get(async move { move || Some(made.fetch_add(1, Ordering::Relaxed).to_string()) })
         };
         let answers = futures::future::join_all((0..100).map(|_| ask())).await;
-        assert!(answers.iter().all(|answer| answer.as_deref() == Some(b"0")));
+        assert!(answers.iter().all(|answer| answer.as_ref().is_some_and(|it| it.body == "0")));
         let freed = async {
             while cache.0.lock().await.is_some() {
                 tokio::task::yield_now().await;
             }
         };
         tokio::time::timeout(Duration::from_secs(30), freed).await.expect("freed");
-        assert_eq!(ask().await.as_deref(), Some(&b"1"[..]));
+        assert_eq!(ask().await.unwrap().body, "1");
     }
 }

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use super::cache::Cache;
 use super::holder_probe::{self, HolderProbe};
 use crate::api::metrics;
+use crate::api::status::virtual_servers::Scope;
 
 /// The page is served as one file.
 const PAGE: &str = concat!(
@@ -35,6 +36,7 @@ const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 
                       connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'";
 
 const TEXT: &str = "text/plain; charset=utf-8";
+const HTML: &str = "text/html; charset=utf-8";
 const JSON: &str = "application/json";
 
 pub(super) type Answer = Response<Full<Bytes>>;
@@ -76,8 +78,8 @@ impl Routes {
             );
         }
         let routes = self.clone();
-        let (kind, body) = match request.uri().path() {
-            "/" => ("text/html; charset=utf-8", Some(Bytes::from_static(PAGE.as_bytes()))),
+        let (kind, built) = match request.uri().path() {
+            "/" => return answer(StatusCode::OK, HTML, Bytes::from_static(PAGE.as_bytes())),
             "/healthz" => return line(StatusCode::OK, "ok"),
             "/readyz" => return self.readiness(),
             path if path.starts_with(holder_probe::PATH) => return self.holder.answer(path),
@@ -94,7 +96,7 @@ impl Routes {
                     let (outlook, holders) =
                         tokio::join!(view.fetch_failover_preview(), view.fetch_holder_views());
                     let last = view.last_results().await;
-                    move || view.status(outlook.as_ref(), &last, Some(&holders)).ok()
+                    move || view.status(outlook.as_ref(), &last, Scope::WithHolders(&holders)).ok()
                 };
                 (JSON, self.status.get(status).await)
             }
@@ -107,10 +109,12 @@ impl Routes {
                 );
             }
         };
-        match body {
-            Some(body) => answer(StatusCode::OK, kind, body),
-            None => line(StatusCode::INTERNAL_SERVER_ERROR, "cannot build the response"),
-        }
+        let Some(built) = built else {
+            return line(StatusCode::INTERNAL_SERVER_ERROR, "cannot build the response");
+        };
+        let mut answer = answer(StatusCode::OK, kind, built.body);
+        answer.headers_mut().insert(header::AGE, built.at.elapsed().as_secs().into());
+        answer
     }
 
     /// Handles `/readyz`. A node stays ready during an election, but not without a quorum.

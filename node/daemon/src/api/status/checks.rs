@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use futures::future::OptionFuture;
 use leasehold_dataplane::checker::{Health, suspended};
 use leasehold_model::{RealServer, ServerKey, VirtualServer};
 use leasehold_node_config::document::check_type;
@@ -38,11 +39,22 @@ impl View {
     }
 
     pub(crate) async fn last_results(&self) -> LastResults {
-        if !self.is_director || self.own_report.borrow().stopping {
-            return LastResults::default();
+        let real_servers = OptionFuture::from(self.runs_checks().then(|| self.check_results.get()));
+        let (real_servers, of_tracked) = tokio::join!(real_servers, self.last_results_of_tracked());
+        LastResults { real_servers: real_servers.flatten().unwrap_or_default(), ..of_tracked }
+    }
+
+    /// Without those of the real servers, which may be many.
+    pub(crate) async fn last_results_of_tracked(&self) -> LastResults {
+        let tracked = OptionFuture::from(self.runs_checks().then(|| self.tracked_results.get()));
+        LastResults {
+            tracked: tracked.await.flatten().unwrap_or_default(),
+            ..LastResults::default()
         }
-        let (real, tracked) = tokio::join!(self.check_results.get(), self.tracked_results.get());
-        LastResults { real_servers: real.unwrap_or_default(), tracked: tracked.unwrap_or_default() }
+    }
+
+    fn runs_checks(&self) -> bool {
+        self.is_director && !self.own_report.borrow().stopping
     }
 }
 

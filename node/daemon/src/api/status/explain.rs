@@ -3,25 +3,48 @@
 use leasehold_model::{GroupId, NodeId, Severity};
 use leasehold_node_core::lease::leader::PlacementInput;
 use leasehold_node_core::observability::real_servers;
-use leasehold_node_core::placement;
+use leasehold_node_core::placement::{self, Explanation};
+use leasehold_proto::control::{ExplainRequest, ExplainResponse};
 use leasehold_raft::state::State;
 use tonic::Status;
 
 use super::view::View;
 use crate::api::errors::{no_instance, refuse_if};
 
+/// The leader decides nothing while it explains, so one call explains only so many further instances.
+const FURTHER_MAX: usize = 127;
+
 impl View {
-    pub(crate) async fn explain(&self, instance: &str) -> Result<(String, String), Status> {
+    pub(crate) async fn explain(
+        &self,
+        request: &ExplainRequest,
+    ) -> Result<ExplainResponse, Status> {
         let state = self.state();
-        let Some(group) = state.group_named(instance) else {
-            return Err(no_instance(&state, instance));
-        };
-        let explanation = self.governor.explain(group).await;
-        let explanation = explanation
+        let names = [&request.instance].into_iter().chain(request.further.iter().take(FURTHER_MAX));
+        let group_of =
+            |name: &String| state.group_named(name).ok_or_else(|| no_instance(&state, name));
+        let groups = names.map(group_of).collect::<Result<Vec<_>, _>>()?;
+        let explanations = self.governor.explain(groups.clone()).await;
+        let explanations = explanations
             .ok_or_else(|| Status::unavailable("this member is no longer the leader"))?;
-        let disagreements = self.disagreements(&state, group);
-        let fork = self.contested_fork(&state);
-        let encoded = serde_json::to_value(&explanation).and_then(|mut json| {
+        let all = groups.into_iter().zip(&explanations);
+        let mut all = all
+            .map(|(group, it)| self.complete(&state, group, it))
+            .collect::<Result<Vec<_>, _>>()?;
+        let first = all.remove(0);
+        Ok(ExplainResponse { further: all, ..first })
+    }
+
+    /// Adds what placement does not know.
+    fn complete(
+        &self,
+        state: &State,
+        group: GroupId,
+        explanation: &Explanation,
+    ) -> Result<ExplainResponse, Status> {
+        let disagreements = self.disagreements(state, group);
+        let fork = self.contested_fork(state);
+        let encoded = serde_json::to_value(explanation).and_then(|mut json| {
             json["disagreements"] = serde_json::to_value(&disagreements)?;
             if let Some(fork) = &fork {
                 json["fork"] = fork.as_str().into();
@@ -31,7 +54,8 @@ impl View {
         let json = encoded
             .map_err(|error| Status::internal(format!("encoding the explanation: {error}")))?;
         let fork = fork.map(|fork| format!("  fork: {fork}\n")).unwrap_or_default();
-        Ok((json, explanation.to_string() + &real_servers::text(&disagreements) + &fork))
+        let text = explanation.to_string() + &real_servers::text(&disagreements) + &fork;
+        Ok(ExplainResponse { json, text, further: Vec::new() })
     }
 
     /// What a member reports of a fork, with the remedy. The other side may be able to serve.

@@ -4,6 +4,7 @@ use leasehold_node_core::observability::status::Status;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::view::View;
+use super::virtual_servers::Scope;
 use crate::support::log::REQUESTED;
 use crate::support::status::decode;
 
@@ -32,7 +33,7 @@ pub(crate) async fn on_signal(view: View) {
         let health = view.cluster_health(&view.presence(), preview.as_ref());
         let mut lines = vec![health.headline];
         lines.extend(health.conditions.iter().map(|condition| condition.line()));
-        let status = view.status(preview.as_ref(), &view.last_results().await, None);
+        let status = view.status(preview.as_ref(), &view.last_results().await, Scope::Own);
         match status.map_err(Into::into).and_then(|json| decode(&json)) {
             Ok(status) => lines.extend(describe(&status)),
             Err(error) => lines.push(format!("the rest can't be read: {error:#}")),

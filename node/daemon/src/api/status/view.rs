@@ -85,7 +85,7 @@ impl View {
             auto: state.retimed.is_some_and(|retimed| retimed.auto),
             longer_ttl_ms: longer.map(|longer| ms(longer.ttl)),
             profile: timing.name().map(|profile| profile.to_string()),
-            renew_ms: ms(timing.renew_interval),
+            renew_ms: ms(timing.holder_interval()),
             ttl_ms: ms(timing.ttl),
         }
     }
@@ -96,16 +96,16 @@ impl View {
         &self,
         outlook: Option<&FailoverPreview>,
         last: &LastResults,
-        holders: Option<&HolderCalls>,
+        scope: Scope<'_>,
     ) -> serde_json::Result<String> {
         let presence = self.presence();
         let state = &presence.state;
         let witnesses = self.health_reports(state);
         // Copy the values, so that no writer is blocked while the document is serialized.
         let vrrp = self.vrrp.borrow().clone();
-        let scope = match holders {
-            Some(views) if !presence.is_left_behind() => Scope::WithHolders(views),
-            Some(_) | None => Scope::Own,
+        let scope = match scope {
+            Scope::WithHolders(_) if presence.is_left_behind() => Scope::Own,
+            Scope::WithHolders(_) | Scope::Own | Scope::Served | Scope::None => scope,
         };
         let virtual_servers = self.virtual_servers(state, &witnesses, outlook, last, scope);
         let Membership { cluster, node, nodes } = self.membership(&presence, &witnesses, outlook);
@@ -207,6 +207,8 @@ impl View {
         let faults = own.ways.as_ref().map(|ways| placement::complaints(ways, name));
         let removed = *self.raft.removed().borrow();
         let lease_thread_late = self.lateness.borrow().status();
+        let started =
+            state.members.get(&self.node).map(|own| own.incarnation) == Some(self.incarnation);
         status::Node {
             connectivity_faults: faults,
             disk_full: own.full_disk().map(str::to_owned),
@@ -218,8 +220,8 @@ impl View {
             notice: self.lost_address(),
             paths: self.paths(state),
             removed,
-            started: state.members.get(&self.node).map(|own| own.incarnation)
-                == Some(self.incarnation),
+            started,
+            starting: !started || own.lacks_first_results(state.revision),
             unreached: self.is_unreached(leadership),
         }
     }

@@ -28,13 +28,14 @@ use crate::director::services::Loads;
 
 /// Which virtual servers are described, and by whose view.
 #[derive(Clone, Copy)]
-pub(super) enum Scope<'a> {
+pub(crate) enum Scope<'a> {
     /// All, by this member's view alone.
     Own,
     /// All, with the holders' views and counters.
     WithHolders(&'a HolderCalls),
     /// Those that this member serves, with its counters.
     Served,
+    None,
 }
 
 /// The inputs for the status of virtual servers.
@@ -100,7 +101,8 @@ impl StatusInputs<'_> {
 impl Serialize for StatusInputs<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let homes = self.config.vip_index();
-        let servers = self.config.virtual_servers.iter();
+        let is_wanted = |_: &&VirtualServer| !matches!(self.scope, Scope::None);
+        let servers = self.config.virtual_servers.iter().take_while(is_wanted);
         serializer.collect_seq(servers.filter_map(|server| in_scope(self, &homes, server)))
     }
 }
@@ -117,13 +119,14 @@ fn in_scope(
     instances.dedup();
     let holders = instances.iter().flat_map(|name| facts.state.holders_of(name));
     let holders: BTreeSet<NodeId> = match facts.scope {
-        Scope::Own => BTreeSet::new(),
+        Scope::Own | Scope::None => BTreeSet::new(),
         Scope::WithHolders(_) | Scope::Served => holders.collect(),
     };
     // The log of a former holder that is cut off still names it as the holder.
     let has_counters = holders.contains(&facts.view.node) && !facts.view.open.borrow().is_empty();
     let describe = || server(facts, config, &keys, instances, has_counters);
     match facts.scope {
+        Scope::None => None,
         Scope::Own => Some(describe()),
         Scope::Served => has_counters.then(describe),
         Scope::WithHolders(calls) => {

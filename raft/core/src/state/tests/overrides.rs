@@ -174,3 +174,11 @@ fn a_drained_server_that_an_unconfirmed_change_removed_returns_drained() {
     log.revert(revision);
     assert_eq!(log.overrides(), before);
 }
+
+#[test]
+fn a_state_with_a_reset_is_not_written_for_the_previous_release() {
+    let (mut log, _, nine) = drained();
+    assert_eq!(log.state.format(), 12);
+    assert_eq!(log.set_real_override(&nine, Some(Override::Reset)), Outcome::Done);
+    assert_eq!(log.state.format(), 13);
+}

@@ -231,7 +231,8 @@ fn a_preferred_director_that_failed_does_not_preempt_but_tracking_brings_it_back
         assert_eq!((site.run(6), site.verdict()), (vec![DS2], HealthVerdict::Degraded));
         site.drain(DS3);
         assert_eq!(site.run(seconds), []);
-        let explanation = site.site.leader.explain(GROUP, site.site.now, 0).unwrap().to_string();
+        let explanation =
+            site.site.leader.explain(&[GROUP], site.site.now, 0).unwrap()[0].to_string();
         assert!(explanation.contains("its priority alone moves nothing"), "{explanation}");
         site.track(DS2, -20);
         assert_eq!(site.run(1), [DS1]);

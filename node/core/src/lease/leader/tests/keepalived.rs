@@ -35,7 +35,7 @@ fn no_director_gets_a_free_group_until_keepalived_lets_go() {
     assert_eq!(site.state.leases[&GROUP].holder, None, "the stale lease has ended");
     site.find_keepalived(true, true);
     assert_eq!(site.outage_in(20 * TTL), 20 * TTL);
-    let text = site.leader.explain(GROUP, site.now, 0).unwrap().to_string();
+    let text = site.leader.explain(&[GROUP], site.now, 0).unwrap()[0].to_string();
     assert!(text.contains("keepalived still serves the VIP"), "{text}");
     site.find_keepalived(false, false);
     site.run(3);

@@ -82,7 +82,7 @@ fn a_director_whose_log_hangs_misses_one_grant_and_gets_no_second() {
     assert!(outage <= 2 * TTL + 2, "{outage}");
     assert_eq!(site.server(), Some(DS3));
     assert!(!site.leader.standings().members[&DS2].is_ready, "nor is it offered the leadership");
-    let text = site.leader.explain(GROUP, site.now, 0).unwrap().to_string();
+    let text = site.leader.explain(&[GROUP], site.now, 0).unwrap()[0].to_string();
     assert!(text.contains("not eligible: it has stopped applying the log"), "{text}");
     site.director(DS2).delay = Duration::ZERO;
     site.run(10 * TTL);

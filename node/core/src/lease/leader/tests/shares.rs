@@ -40,7 +40,7 @@ impl LeaderWithDirectors {
 
     fn explanation(&self) -> String {
         let group = self.state.group_named("V0").unwrap();
-        self.leader.explain(group, self.now, 0).unwrap().to_string()
+        self.leader.explain(&[group], self.now, 0).unwrap()[0].to_string()
     }
 
     fn drain(&mut self, node: NodeId, drained: bool) {

@@ -55,7 +55,7 @@ pub(crate) struct ClusterChange {
 }
 
 impl ClusterChange {
-    fn settings(&self) -> Settings {
+    pub(super) fn settings(&self) -> Settings {
         self.file.as_ref().map(|file| file.settings).unwrap_or_default()
     }
 }

@@ -121,6 +121,7 @@ pub fn export(
         revision: revised.revision.0,
         origin: Some(to_proto(&revised)),
         cluster_section: cluster_section(state, first).to_toml(),
+        hides_secrets: false,
     })
 }
 

@@ -12,6 +12,7 @@ mod migration;
 mod parse;
 pub mod plan;
 mod preflight;
+mod public;
 mod rollback;
 pub(super) mod safeguards;
 mod settings;

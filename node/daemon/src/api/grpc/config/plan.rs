@@ -159,7 +159,7 @@ impl ConfigService {
 }
 
 /// Planning a large configuration is slow, and must not block other calls.
-async fn off_runtime<T: Send + 'static>(
+pub(super) async fn off_runtime<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {
     tokio::task::spawn_blocking(work).await.map_err(internal)

@@ -1,19 +1,22 @@
-//! Handles `leasehold rs`: an operator's override of one real server.
+//! Handles `leasehold rs`: an operator's override of a real server, in one virtual server or in all.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use leasehold_model::{
-    Config, Override, Overrides, RealName, RealServer, RefusalCode, VirtualServer,
+    Config, Override, Overrides, RealName, RealServer, RefusalCode, ServerKey, VirtualServer,
 };
 use leasehold_node_config::servers;
 use leasehold_node_core::changes::plan::{ignored_weight, outage_by_override};
+use leasehold_proto::control::control_client::ControlClient;
 use leasehold_proto::control::override_real_server_request::Word;
 use leasehold_proto::control::{Done, OverrideRealServerRequest};
+use leasehold_raft::network::Transport;
 use leasehold_raft::state::{Command, State};
 use tonic::Status;
 
-use crate::api::errors::refuse_as;
+use crate::api::errors::{refuse_as, refuse_if};
 use crate::api::grpc::Reply;
 use crate::api::grpc::control::{ControlService, done_if};
 use crate::api::grpc::forwarding::leader::Leaders;
@@ -25,65 +28,74 @@ use crate::api::propose::propose_for;
 /// this long for the report.
 const REPORTED_WITHIN: Duration = Duration::from_secs(2);
 
+/// How many virtual servers a message names.
+const NAMED_MAX: usize = 4;
+
 impl ControlService {
     pub(crate) async fn set_override(&self, request: OverrideRealServerRequest) -> Reply<Done> {
         // Forward to the leader: this node's copy of the configuration may be stale.
         if let Some(mut leader) = self.view.leader().await? {
             return reply::change(leader.override_real_server(request).await, "status");
         }
-        let (command, message) = to_command(&request, &self.state())?;
-        self.commit_override(&request.author, command, message).await
+        self.commit_override(&request).await
     }
 
-    /// Refuses an override that would take its virtual server down.
+    /// Refuses an override that would take a virtual server down.
     pub(crate) async fn set_override_if_serving(
         &self,
         request: OverrideRealServerRequest,
     ) -> Reply<Done> {
         let leader = self.view.confirmed_leader(Leaders::OnlyDirectors, "see `leasehold status`");
-        if let Some(mut leader) = leader.await? {
-            return reply::change(leader.override_keeping_service(request).await, "status");
+        let forward = async |mut leader: ControlClient<Transport>| {
+            reply::change(leader.override_keeping_service(request.clone()).await, "status")
+        };
+        if let Some(leader) = leader.await? {
+            return forward(leader).await;
         }
         wait_for_reports(&self.view).await;
-        let (command, _) = to_command(&request, &self.state())?;
-        let is_reported =
-            |waited| if waited < REPORTED_WITHIN { self.refuse_outage(&command) } else { Ok(()) };
-        if let Some(mut leader) = self.check_as_leader(is_reported).await? {
-            return reply::change(leader.override_keeping_service(request).await, "status");
+        let change = OverrideChange::of(&request, &self.state())?;
+        let is_harmless = |_| self.refuse_outage(&change);
+        if let Some(leader) = self.check_as_leader(REPORTED_WITHIN, is_harmless).await? {
+            return forward(leader).await;
         }
         // Without the lock, two calls could each rely on the real server that the other drains.
-        let _exclusive = self.config.writers.write().await;
-        let (command, message) = to_command(&request, &self.state())?;
-        self.refuse_outage(&command)?;
-        self.commit_override(&request.author, command, message).await
+        let exclusive = self.config.writers.write().await;
+        let change = OverrideChange::of(&request, &self.state())?;
+        let is_harmless = |_| self.refuse_outage(&change);
+        if let Some(leader) = self.check_as_leader(Duration::ZERO, is_harmless).await? {
+            drop(exclusive);
+            return forward(leader).await;
+        }
+        self.commit_override(&request).await
     }
 
-    fn refuse_outage(&self, command: &Command) -> Result<(), Status> {
-        let Command::Override { real_server, word } = command else { return Ok(()) };
+    fn refuse_outage(&self, change: &OverrideChange) -> Result<(), Status> {
         let state = self.state();
-        let is_failed = self.failed_on_holders(&state, real_server);
-        let outage =
-            outage_by_override(&state.config, &state.overrides, (real_server, *word), is_failed);
-        refuse_as(RefusalCode::Outage, outage)
+        let outages = change.by_virtual_server().into_iter().filter_map(|(key, addresses)| {
+            let server = state.config.virtual_servers.get(&key)?;
+            let is_failed = self.failed_on_holders(&state, server);
+            let change = (server, &addresses[..], change.word);
+            outage_by_override(&state.config, &state.overrides, change, is_failed)
+        });
+        refuse_as(RefusalCode::Outage, some_of(outages, "; "))
     }
 
-    /// Tells which real servers in the pool of `name` fail their checks on a holder. The leader's
-    /// own results stand in for a report that is missing or incomplete.
+    /// Tells which real servers of `server` fail their checks on a holder. The leader's own results
+    /// stand in for a report that is missing or incomplete.
     fn failed_on_holders(
         &self,
         state: &State,
-        name: &RealName,
-    ) -> impl Fn(&VirtualServer, &RealServer) -> bool {
+        server: &VirtualServer,
+    ) -> impl Fn(&RealServer) -> bool {
         let index = state.config.vip_index();
         let reports = self.view.governor.reports();
-        let server = state.config.virtual_servers.get(&name.server());
-        let homes = server.into_iter().flat_map(|server| index.of_server(server));
-        let homes: BTreeSet<_> = homes.filter_map(|(_, instance)| instance).collect();
+        let homes = index.of_server(server).into_iter().filter_map(|(_, instance)| instance);
+        let homes = BTreeSet::from_iter(homes);
         let leases = state.instances().filter(|(instance, ..)| homes.contains(instance));
         let lists: Vec<_> =
             leases.map(|(.., lease)| reports.get(lease.holder?)?.content.down.clone()).collect();
         let health = self.view.health.borrow().clone();
-        move |server, real| {
+        move |real| {
             lists.iter().any(|list| match list {
                 Some(down) if down.named.contains_key(&RealName::new(server, real.address)) => true,
                 Some(down) if down.unnamed == 0 => false,
@@ -92,68 +104,164 @@ impl ControlService {
         }
     }
 
-    async fn commit_override(
-        &self,
-        author: &str,
-        command: Command,
-        message: String,
-    ) -> Reply<Done> {
-        let before = self.state().overrides.clone();
-        propose_for(&self.raft, author, command).await?;
-        Ok(done_if(self.state().overrides != before, message))
+    async fn commit_override(&self, request: &OverrideRealServerRequest) -> Reply<Done> {
+        let before = self.state();
+        let change = OverrideChange::of(request, &before)?;
+        propose_for(&self.raft, &request.author, change.command(&request.author)).await?;
+        Ok(done_if(self.state().overrides != before.overrides, change.describe(&before)))
     }
 }
 
-/// The command to propose, and the message to show once it is committed.
-fn to_command(
-    request: &OverrideRealServerRequest,
-    state: &State,
-) -> Result<(Command, String), Status> {
-    let word = match request.word() {
-        Word::Enable => None,
-        Word::Drain => Some(Override::Drain),
-        Word::Disable => Some(Override::Disable),
-        Word::Weight => Some(Override::Weight(u16::try_from(request.weight).map_err(|_| {
-            let why = format!("weight {} is out of range: 0 to 65535", request.weight);
-            Status::invalid_argument(why)
-        })?)),
-        Word::Unspecified => {
+/// The real servers that a request names: by `hosts`, or else by the other two.
+pub(super) fn find_named(
+    config: &Config,
+    hosts: &[String],
+    (virtual_server, real_server): (&str, &str),
+) -> Result<BTreeSet<RealName>, Status> {
+    let found = match hosts {
+        [] => servers::find(config, virtual_server, real_server).map(|name| [name].into()),
+        _ if virtual_server.is_empty() && real_server.is_empty() => {
+            servers::find_all(config, hosts)
+        }
+        _ => {
             return Err(Status::invalid_argument(
-                "no action given; specify enable, drain, disable or weight",
+                "set either hosts, or a virtual and a real server",
             ));
         }
     };
-    let found = servers::find(&state.config, &request.virtual_server, &request.real_server);
-    let real_server = found.map_err(|why| Status::not_found(why.to_string()))?;
-    let mut overrides = (*state.overrides).clone();
-    let before = match word {
-        Some(word) => overrides.insert(real_server.clone(), word),
-        None => overrides.remove(&real_server),
-    };
-    let mut message = match (word, before) {
-        (Some(Override::Drain), _) => format!("{real_server} takes no new connections"),
-        (Some(Override::Disable), _) => format!("{real_server} is disabled"),
-        (Some(Override::Weight(weight)), _) => format!("{real_server} has weight {weight}"),
-        (None, Some(before)) => {
-            format!(
-                "{real_server} follows the configuration and its health checks again; the \
-                 override ({before}) is removed"
-            )
+    found.map_err(|why| Status::not_found(why.to_string()))
+}
+
+/// One override for one or more real servers. `None` removes theirs.
+#[derive(Debug)]
+struct OverrideChange {
+    names: BTreeSet<RealName>,
+    word: Option<Override>,
+}
+
+impl OverrideChange {
+    fn of(request: &OverrideRealServerRequest, state: &State) -> Result<Self, Status> {
+        let word = match request.word() {
+            Word::Enable => None,
+            Word::Drain => Some(Override::Drain),
+            Word::Reset => Some(Override::Reset),
+            Word::Disable => Some(Override::Disable),
+            Word::Weight => {
+                Some(Override::Weight(u16::try_from(request.weight).map_err(|_| {
+                    let why = format!("weight {} is out of range: 0 to 65535", request.weight);
+                    Status::invalid_argument(why)
+                })?))
+            }
+            Word::Unspecified => {
+                return Err(Status::invalid_argument(
+                    "no action given; specify enable, drain, disable or weight",
+                ));
+            }
+        };
+        let named = (&*request.virtual_server, &*request.real_server);
+        let names = find_named(&state.config, &request.hosts, named)?;
+        // Someone may have enabled the server during the wait.
+        let is_drained = |name: &RealName| {
+            matches!(state.overrides.get(name), Some(Override::Drain | Override::Reset))
+        };
+        let undrained =
+            names.iter().find(|name| word == Some(Override::Reset) && !is_drained(name));
+        refuse_if(undrained.map(|name| {
+            format!("{name} is not drained, so nothing was reset; see `leasehold rs list`")
+        }))?;
+        Ok(Self { names, word })
+    }
+
+    /// Each part has the author, because each makes an event of its own.
+    fn command(&self, author: &str) -> Command {
+        let of = |name: &RealName| Command::Override { real_server: name.clone(), word: self.word };
+        match self.only_name() {
+            Some(name) => of(name),
+            None => Command::Transaction(
+                self.names.iter().map(|name| of(name).with_author(author)).collect(),
+            ),
         }
-        (None, None) => format!(
-            "{real_server} has no override; it follows the configuration and its health checks"
-        ),
-    };
-    if word.is_some() && !any_accepts_connections(&state.config, &overrides, &real_server) {
-        message += "; no real server of this virtual server takes new connections now";
     }
-    let server = state.config.virtual_servers.get(&real_server.server());
-    if let (Some(server), Some(Override::Weight(1..))) = (server, word)
-        && server.lb_algo.ignores_weights()
-    {
-        message += &format!("; warning: {}", ignored_weight(server));
+
+    fn only_name(&self) -> Option<&RealName> {
+        self.names.first().filter(|_| self.names.len() == 1)
     }
-    Ok((Command::Override { real_server, word }, message))
+
+    fn by_virtual_server(&self) -> BTreeMap<ServerKey, Vec<SocketAddr>> {
+        let mut all = BTreeMap::<_, Vec<_>>::new();
+        self.names.iter().for_each(|name| all.entry(name.server()).or_default().push(name.address));
+        all
+    }
+
+    /// The message for the operator. `state` is from before the change.
+    fn describe(&self, state: &State) -> String {
+        let subject = match self.only_name() {
+            Some(name) => name.to_string(),
+            None => {
+                let names = some_of(self.names.iter().map(ToString::to_string), ", ");
+                format!("each of {} real servers ({})", self.names.len(), names.unwrap_or_default())
+            }
+        };
+        let before = self.names.iter().find_map(|name| state.overrides.get(name));
+        let mut message = match (self.word, before) {
+            (Some(Override::Drain), _) => format!("{subject} takes no new connections"),
+            (Some(Override::Reset), _) => format!("{subject} has its open connections reset"),
+            (Some(Override::Disable), _) => format!("{subject} is disabled"),
+            (Some(Override::Weight(weight)), _) => format!("{subject} has weight {weight}"),
+            (None, Some(before)) => format!(
+                "{subject} follows the configuration and its health checks again; the override \
+                 ({before}) is removed"
+            ),
+            (None, None) => format!(
+                "{subject} has no override; it follows the configuration and its health checks"
+            ),
+        };
+        if let Some(replaced) = some_of(self.replaced(&state.overrides), ", ") {
+            message += &format!("; warning: this replaces {replaced}");
+        }
+        let keys = self.by_virtual_server().into_keys();
+        let servers = Vec::from_iter(keys.filter_map(|key| state.config.virtual_servers.get(&key)));
+        let closed = servers.iter().filter(|server| self.closes(server, &state.overrides));
+        if let Some(closed) = some_of(closed.map(|server| server.name()), ", ") {
+            let closed = if servers.len() == 1 { "this virtual server" } else { &closed };
+            message += &format!("; no real server of {closed} takes new connections now");
+        }
+        if let Some(Override::Weight(1..)) = self.word
+            && let Some(server) = servers.iter().find(|server| server.lb_algo.ignores_weights())
+        {
+            message += &format!("; warning: {}", ignored_weight(server));
+        }
+        message
+    }
+
+    /// The overrides of another kind that this sets aside. An operator who names a whole server may not
+    /// know of them.
+    fn replaced<'a>(&'a self, before: &'a Overrides) -> impl Iterator<Item = String> {
+        let is_drain = |word| matches!(word, Override::Drain | Override::Reset);
+        self.names.iter().filter(|_| self.names.len() > 1).filter_map(move |name| {
+            let (old, new) = (*before.get(name)?, self.word?);
+            let is_alike = old == new || (is_drain(old) && is_drain(new));
+            (!is_alike).then(|| format!("the override ({old}) of {name}"))
+        })
+    }
+
+    /// Whether this sets an override after which no real server of `server` takes new connections.
+    fn closes(&self, server: &VirtualServer, before: &Overrides) -> bool {
+        let is_out = |real: &RealServer| {
+            let name = RealName::new(server, real.address);
+            let is_named = self.names.contains(&name);
+            real.is_out_of_service(if is_named { self.word.as_ref() } else { before.get(&name) })
+        };
+        self.word.is_some() && server.real_servers.iter().all(is_out)
+    }
+}
+
+/// The first few `items` and the number of the others. `None` if there are none.
+fn some_of(mut items: impl Iterator<Item = String>, separator: &str) -> Option<String> {
+    let mut named = Vec::from_iter(items.by_ref().take(NAMED_MAX));
+    let more = items.count();
+    named.extend((more > 0).then(|| format!("and {more} more")));
+    (!named.is_empty()).then(|| named.join(separator))
 }
 
 /// Returns a warning for each overridden real server that `config` removes, since the override ends
@@ -161,14 +269,6 @@ fn to_command(
 pub(crate) fn ended(config: &Config, overrides: &Overrides) -> Vec<String> {
     let ended = overrides.iter().filter(|(name, _)| config.real_server(name).is_none());
     ended.map(|(name, word)| format!("{name} is removed, so its override ({word}) ends")).collect()
-}
-
-/// Whether the virtual server of the real server `name` still has a real server that accepts new
-/// connections.
-fn any_accepts_connections(config: &Config, overrides: &Overrides, name: &RealName) -> bool {
-    let Some((server, _)) = config.real_server(name) else { return false };
-    let overridden = |real: &RealServer| overrides.get(&RealName::new(server, real.address));
-    server.real_servers.iter().any(|real| !real.is_out_of_service(overridden(real)))
 }
 
 #[cfg(test)]
@@ -200,9 +300,10 @@ mod tests {
             real_server: real.to_owned(),
             word: word.into(),
             weight,
-            author: String::new(),
+            ..OverrideRealServerRequest::default()
         };
-        to_command(&request, state)
+        let change = OverrideChange::of(&request, state)?;
+        Ok((change.command("ann"), change.describe(state)))
     }
 
     #[test]
@@ -236,6 +337,17 @@ mod tests {
         let warnings = ended(&Config::default(), &state.overrides);
         let line = "10.0.0.8:80 of 192.168.1.100:80 is removed, so its override (weight 5) ends";
         assert_eq!(warnings, [line]);
+    }
+
+    #[test]
+    fn only_a_drained_server_is_reset() {
+        let mut state = state();
+        let why = ask(&state, "10.0.0.8:80", Word::Reset, 0).unwrap_err();
+        assert!(why.message().contains("is not drained, so nothing was reset"), "{why}");
+        let (command, _) = ask(&state, "10.0.0.8:80", Word::Drain, 0).unwrap();
+        let Command::Override { real_server, word: Some(word) } = command else { panic!() };
+        Arc::make_mut(&mut state.overrides).insert(real_server, word);
+        assert_eq!(ask(&state, "10.0.0.8:80", Word::Reset, 0).unwrap().0.format(), 13);
     }
 
     #[test]

@@ -34,7 +34,9 @@ impl ControlService {
             let node = find_node(&state, to)?;
             wait_for_reports(&self.view).await;
             let can_hold = |_| self.view.can_hold(instance, node);
-            if let Some(leader) = self.check_as_leader(can_hold).await? {
+            if let Some(leader) =
+                self.check_as_leader(self.members_reply_within(), can_hold).await?
+            {
                 return self.forward_move(leader, request, &message).await;
             }
             let index = propose_for(&self.raft, author, Command::Pin { group, node }).await?.index;

@@ -74,7 +74,8 @@ impl ControlService {
         };
         if matches!(change, Change::Demote | Change::Remove)
             && node != self.raft.node()
-            && let Some(mut leader) = self.check_as_leader(may_leave).await?
+            && let Some(mut leader) =
+                self.check_as_leader(self.members_reply_within(), may_leave).await?
         {
             return reply::change(leader.change_member(request).await, "status");
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use leasehold_model::phrases::CLIENT_AUTHOR;
 use leasehold_raft::identity::Caller;
 use nix::unistd::{Uid, User};
 use tonic::transport::server::UdsConnectInfo;
@@ -35,7 +36,7 @@ impl Authors {
             return Ok(self.describe(peer.uid(), peer.pid().and_then(login_of)).await);
         }
         match request.extensions().get::<Caller>() {
-            Some(Caller::Client { name, .. }) => Ok(format!("client {name}")),
+            Some(Caller::Client { name, .. }) => Ok(format!("{CLIENT_AUTHOR}{name}")),
             Some(Caller::Witness(node)) => Ok(format!("node {node}")),
             Some(Caller::Node(node)) if forwarded_author.is_empty() => Ok(format!("node {node}")),
             Some(Caller::Node(_)) => Ok(forwarded_author.to_owned()),

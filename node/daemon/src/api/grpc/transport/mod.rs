@@ -5,6 +5,6 @@ mod handshakes;
 mod limiter;
 mod on_runtime;
 mod revoked;
-mod rights;
+pub(super) mod rights;
 pub mod serve;
 pub(crate) mod standard_services;

@@ -64,6 +64,19 @@ fn check(own: NodeRights, caller: Option<&Caller>, path: &str) -> Result<(), Sta
         let why = "a witness may not read a director's log; run `leasehold bundle` on a director";
         return Err(Status::permission_denied(why));
     }
+    // These have a form without secrets, so their handlers check the role, with `require_role`.
+    if matches!(call, "Apply" | "Export") && caller.is_some() {
+        return Ok(());
+    }
+    check_role(caller, call)
+}
+
+/// Fails unless the caller's role allows every form of `call`.
+pub(crate) fn require_role<T>(request: &tonic::Request<T>, call: &str) -> Result<(), Status> {
+    check_role(request.extensions().get(), call)
+}
+
+fn check_role(caller: Option<&Caller>, call: &str) -> Result<(), Status> {
     match (caller, needed(call)) {
         (Some(Caller::Client { name, rights, .. }), needed) if *rights < needed => {
             Err(Status::permission_denied(format!(

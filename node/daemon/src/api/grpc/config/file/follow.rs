@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail, ensure};
+use leasehold_model::phrases::CLIENT_AUTHOR;
 use leasehold_model::{Code, Condition, Problem, Revision, Severity};
 use leasehold_node_core::changes::cluster_file::Comparison;
 use leasehold_node_core::lease::report::Fact;
@@ -158,6 +159,11 @@ fn difference(path: &Path, reading: &Reading) -> Option<Condition> {
                 )
                 .with_severity(Severity::Notice)
         }
+        Ok((_, Comparison::Outdated | Comparison::Unknown))
+            if is_managed_remotely(&reading.state) =>
+        {
+            return None;
+        }
         Ok((_, Comparison::Outdated | Comparison::Unknown)) => {
             condition(format!("the cluster has changed since {path} matched it"))
                 .with_remedy("make your next change there with `leasehold edit`, which updates it")
@@ -173,6 +179,13 @@ fn difference(path: &Path, reading: &Reading) -> Option<Condition> {
             .with_remedy(format!("on that member, {CHOOSE}")),
         Err(refused) => Condition::new(Code::FileNotApplied, refused.problem()),
     })
+}
+
+/// Whether the current revision came from a client, such as a job that applies a file from Git. Nobody
+/// then makes changes in the members' files.
+fn is_managed_remotely(state: &State) -> bool {
+    let origin = state.current_revision().origin;
+    origin.is_some_and(|origin| origin.note.author.starts_with(CLIENT_AUTHOR))
 }
 
 fn arbiter_difference(local: &LocalFile, reading: &Reading) -> Option<Condition> {
