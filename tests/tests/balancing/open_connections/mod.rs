@@ -101,7 +101,7 @@ fn erases_closed_copies(dataplane: &str) -> Result<()> {
     holder.sysctl("net.netfilter.nf_conntrack_tcp_timeout_close", "600")?;
     drop(clients);
     site.cluster.eventually("their ends", || entries("ESTABLISHED"), |it| *it == Some(0))?;
-    // Sleeps, since an entry must stay for as long as its director holds the lease.
+    // Sleeps because an entry must stay for as long as its director holds the lease.
     std::thread::sleep(std::time::Duration::from_secs(3));
     assert_eq!(entries("tcp"), all);
     let no_clients = site.open(|_| Load::idle(0))?;
