@@ -76,7 +76,8 @@ fn compare(target: &Target, args: &Diff) -> anyhow::Result<bool> {
         target.ask(async |mut client| client.export(request).await)
     };
     let (base, [before, after]) = if args.a.is_some() {
-        let (base, later) = (fetch(args.a)?, fetch(args.b)?);
+        let base = fetch(args.a)?;
+        let later = fetch(args.b)?;
         let sides = [&base, &later].map(side_of);
         (base, sides)
     } else {
@@ -150,13 +151,16 @@ mod tests {
     #[test]
     fn a_diff_is_unified_and_names_both_revisions() {
         let side = |number, toml: &str| {
-            let (author, message) = ("uid 0 (root)".to_owned(), "first\nsecond".to_owned());
+            let author = "uid 0 (root)".to_owned();
+            let message = "first\nsecond".to_owned();
             let origin =
                 Revision { number, author, at_unix_ms: 1_795_271_101_000, message, bytes: 9 };
-            let (toml, origin) = (toml.to_owned(), Some(origin));
+            let toml = toml.to_owned();
+            let origin = Some(origin);
             side_of(&ExportResponse { toml, origin, ..ExportResponse::default() })
         };
-        let (a, b) = (side(4, "a = 1\nb = 2\n"), side(7, "a = 1\nb = 3\n"));
+        let a = side(4, "a = 1\nb = 2\n");
+        let b = side(7, "a = 1\nb = 3\n");
         assert_eq!(
             unified(&a, &b),
             "--- revision 4\t2026-11-21 14:25:01 UTC\tuid 0 (root)\tfirst\n\

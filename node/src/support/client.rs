@@ -46,7 +46,8 @@ pub(crate) const RESPONSE_LIMIT: usize = 8 * MESSAGE_LIMIT;
 
 impl From<&Arguments> for Target {
     fn from(arguments: &Arguments) -> Self {
-        let certificate = arguments.certificate.clone().filter(|_| !arguments.connect.is_empty());
+        let certificate =
+            if arguments.connect.is_empty() { None } else { arguments.certificate.clone() };
         let connect = certificate.map(|certificate| Remote::new(&arguments.connect, certificate));
         Self {
             data_dir: arguments.data_dir.clone(),

@@ -64,7 +64,8 @@ pub fn find(config: &Config, virtual_server: &str, real: &str) -> Result<RealNam
 pub fn find_all(config: &Config, hosts: &[String]) -> Result<BTreeSet<RealName>, LookupError> {
     let mut all = BTreeSet::new();
     for asked in hosts.iter().map(|host| host.trim()) {
-        let (ip, address) = (asked.parse::<IpAddr>().ok(), asked.parse::<SocketAddr>().ok());
+        let ip = asked.parse::<IpAddr>().ok();
+        let address = asked.parse::<SocketAddr>().ok();
         let is_named = |real: &SocketAddr| ip == Some(real.ip()) || address == Some(*real);
         let found = Vec::from_iter(config.virtual_servers.iter().flat_map(|server| {
             let addresses = server.real_servers.iter().map(|real| real.address);

@@ -179,7 +179,10 @@ fn the_page_draws_the_traffic_through_a_failover_on_the_holder_and_on_a_standby(
             browser.wait(SOON)?;
         }
     }
-    for width in [320, 360].into_iter().filter(|_| pictures.is_none()) {
+    if pictures.is_some() {
+        return Ok(());
+    }
+    for width in [320, 360] {
         let page = browsers[0].after(&format!("width {width}"), &format!("; {width} px;"))?;
         assert!(page.starts_with("fits;") && page.contains("dashed: new holder"), "{page}");
     }

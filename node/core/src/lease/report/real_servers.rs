@@ -288,9 +288,9 @@ mod tests {
         let server = config.virtual_servers.iter().next().unwrap();
         let drained = (RealName::new(server, server.real_servers[0].address), Override::Drain);
         let text = |overrides: Overrides| {
-            let (config, overrides) = (Arc::new(config.clone()), Arc::new(overrides));
-            let (health, state) =
-                (all_down(&config), State { config, overrides, ..State::default() });
+            let health = all_down(&config);
+            let config = Arc::new(config.clone());
+            let state = State { config, overrides: Arc::new(overrides), ..State::default() };
             let mut summary = RealServerSummary::default();
             let fact =
                 summary.handle_health((&state, &BTreeSet::new()), health, |_| None, BootNanos(1));

@@ -155,7 +155,8 @@ pub(super) fn assemble(parts: Parts, operators: &Handle) -> anyhow::Result<Runni
     let (control, ending) = daemon.control(daemon.view(address), Probe::new(&store), parts.unfit);
     daemon.start_operator_tasks(&control, operators);
     let serving = daemon.serve(control.clone(), voter, ending, listeners, parts.socket, operators);
-    let (stopped, view) = (serving.stop.subscribe(), control.view.clone());
+    let stopped = serving.stop.subscribe();
+    let view = control.view.clone();
     let http =
         parts.http.map(|http| daemon.start_http(http, control, store, stopped)).transpose()?;
     Ok(Running {

@@ -184,7 +184,7 @@ impl OverrideChange {
     }
 
     fn only_name(&self) -> Option<&RealName> {
-        self.names.first().filter(|_| self.names.len() == 1)
+        if self.names.len() == 1 { self.names.first() } else { None }
     }
 
     fn by_virtual_server(&self) -> BTreeMap<ServerKey, Vec<SocketAddr>> {
@@ -238,8 +238,10 @@ impl OverrideChange {
     /// know of them.
     fn replaced<'a>(&'a self, before: &'a Overrides) -> impl Iterator<Item = String> {
         let is_drain = |word| matches!(word, Override::Drain | Override::Reset);
-        self.names.iter().filter(|_| self.names.len() > 1).filter_map(move |name| {
-            let (old, new) = (*before.get(name)?, self.word?);
+        let word = if self.only_name().is_some() { None } else { self.word };
+        self.names.iter().filter_map(move |name| {
+            let new = word?;
+            let old = *before.get(name)?;
             let is_alike = old == new || (is_drain(old) && is_drain(new));
             (!is_alike).then(|| format!("the override ({old}) of {name}"))
         })
