@@ -4,6 +4,7 @@ use std::fs;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use leasehold_lab::cluster::{Cluster, Plan, SOON};
@@ -347,7 +348,10 @@ impl Testbed {
 /// Creates the run's folder and its log directory. Refuses a folder that another run has used.
 pub(super) fn folder(settings: &Settings) -> Result<PathBuf, LabError> {
     let folder = settings.keep.clone().unwrap_or_else(|| {
-        let name = format!("leasehold-chaos-{}-{}", settings.seed, std::process::id());
+        // One process may make several runs with the same seed, as the tests do.
+        static RUNS: AtomicUsize = AtomicUsize::new(0);
+        let run = RUNS.fetch_add(1, Ordering::Relaxed);
+        let name = format!("leasehold-chaos-{}-{}-{run}", settings.seed, std::process::id());
         std::env::temp_dir().join(name)
     });
     let logs = folder.join(LOGS);
