@@ -22,6 +22,13 @@ impl IpvsSysctl {
         IpvsSwitch(self.0.name()).is_on().unwrap_or(false)
     }
 
+    /// Whether IPVS keeps the conntrack entries of NAT on this host. Behind firewalld it does, although
+    /// the sysctl is on only while this director holds a VIP.
+    #[must_use]
+    pub fn tracks_nat(has_firewalld: bool) -> bool {
+        has_firewalld || Self::CONNTRACK.is_on()
+    }
+
     /// Switches the sysctl on, unless it is already on.
     ///
     /// # Errors
