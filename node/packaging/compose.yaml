@@ -1,7 +1,7 @@
 # A director. Needs /etc/leasehold/cluster.toml and /etc/leasehold/secret on the host.
 services:
   leasehold:
-    image: localhost/leasehold:0.7.0-dev
+    image: localhost/leasehold:0.7.0
     network_mode: host
     restart: always
     stop_grace_period: 30s
