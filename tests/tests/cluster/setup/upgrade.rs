@@ -5,14 +5,15 @@ use std::fs;
 use std::io::Write;
 use std::path::PathBuf;
 
-use leasehold_lab::{Result, Signal};
+use leasehold_lab::load::{self, Clients, Pace, Server, Work};
+use leasehold_lab::{Host, Result, Signal};
 use leasehold_tests::booted::{BootedHosts, Packages};
 use leasehold_tests::example;
 
 use super::interruptions::{assert_ends_with_one_error, interrupt_in_reload, signal};
 use super::refusals::assert_refused;
 use super::{
-    SERVED, assert_served_throughout, command_of, observe_from, run_within_a_minute, traces,
+    SERVED, VIP, assert_served_throughout, command_of, observe_from, run_within_a_minute, traces,
 };
 
 const ALL: &str = "ds1 ds2 ds3";
@@ -88,6 +89,54 @@ fn the_deb_reaches_packaged_and_copied_hosts_and_the_holder_last() -> Result<()>
     site.host("ds2").copy(&site.packages.deb(), "/root/new.deb");
     assert!(site.on("ds2", "leasehold upgrade --package new.deb").contains("nothing changed"));
     Ok(())
+}
+
+/// The example in the README of 0.6.0.
+const OLD_SERVICE: &str = r#"
+[[virtual_server]]
+address = "192.168.1.100:80"
+lb_algo = "rr"
+source_nat = true
+check = "tcp"
+real_server = ["192.168.1.11:80", "192.168.1.12:80"]
+"#;
+
+/// Masqueraded connections do not outlive a move, so the few requests that are under way then fail.
+#[test]
+fn a_busy_site_is_upgraded_and_loses_fewer_than_one_request_in_a_thousand() -> Result<()> {
+    let site = with_old_release(ALL)?;
+    let start_server = |nth| {
+        let host = Host::new(&format!("rs{nth}"))?;
+        site.lan.attach(&host, "eth0", nth)?;
+        Server::start(&host, 80, false)
+    };
+    let _servers = [start_server(11)?, start_server(12)?];
+    load::add_client_addresses(site.desk.network())?;
+    for host in &site.hosts {
+        host.run("sysctl net.ipv4.ip_forward=1; ip route add default via 192.168.1.50");
+    }
+    site.run("./old setup ds1 ds2 ds3 --vip 192.168.1.100 --package old.deb --yes");
+    let holder = site.host("ds1");
+    holder.append("/etc/leasehold/cluster.toml", OLD_SERVICE);
+    holder.run("leasehold reload");
+    site.desk.wait_for("bash -c '</dev/tcp/192.168.1.100/80'");
+
+    let observer = observe_from(&site, "ds1")?;
+    let plan = load::Plan {
+        to: (VIP, 80).into(),
+        work: Work::ServerCloses,
+        pace: Pace::Rate(1000),
+        is_pinned: false,
+    };
+    let clients = Clients::start(site.desk.network(), plan)?;
+    let command = "leasehold upgrade ds1 ds2 ds3 --package leasehold.deb --yes";
+    assert!(run_within_a_minute(&site, command).contains(SERVED));
+    assert_upgraded(&site, ALL);
+    let tally = clients.finish()?;
+    let counts = tally.total();
+    eprintln!("{counts:?}; the longest pause between replies: {} ms", tally.pause_ns / 1_000_000);
+    assert!(counts.requests > 3000 && counts.failed * 1000 < counts.requests, "{counts:?}");
+    assert_served_throughout(observer, 1)
 }
 
 #[test]
