@@ -95,6 +95,11 @@ fn the_data_of_0_6_0_is_served() -> Result<()> {
     all_members_serve("0.6.0")
 }
 
+#[test]
+fn the_data_of_0_7_0_is_served() -> Result<()> {
+    all_members_serve("0.7.0")
+}
+
 /// Each release that has a stored cluster must have a backup too.
 #[test]
 fn the_backup_of_every_release_is_restored_whole_and_served() -> Result<()> {
@@ -102,7 +107,7 @@ fn the_backup_of_every_release_is_restored_whole_and_served() -> Result<()> {
     let files = fs::read_dir(&data).expect("the stored data").flatten();
     let release_of = |name: &str| Some(name.strip_suffix("-cluster.tar.gz")?.to_owned());
     let releases = Vec::from_iter(files.filter_map(|file| release_of(file.file_name().to_str()?)));
-    assert!(releases.len() >= 7, "{releases:?}");
+    assert!(releases.len() >= 8, "{releases:?}");
     for release in releases {
         let backup = fs::read_to_string(data.join(format!("{release}-backup.toml")));
         let backup = backup.unwrap_or_else(|error| panic!("the backup of {release}: {error}"));

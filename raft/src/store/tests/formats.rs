@@ -13,7 +13,7 @@ use crate::identity::Directory;
 use crate::store::inspect;
 
 /// Each archive, the format that its members announced, its revisions, and the epochs of its leases.
-const RELEASES: [(&str, u8, [u64; 3], [u64; 2]); 7] = [
+const RELEASES: [(&str, u8, [u64; 3], [u64; 2]); 8] = [
     ("0.1.0", 1, [16, 20, 22], [18, 17]),
     ("0.1.0-ca77a2e", 5, [16, 19, 21], [17, 17]),
     ("0.2.0", 8, [18, 21, 2123], [19, 19]),
@@ -21,6 +21,7 @@ const RELEASES: [(&str, u8, [u64; 3], [u64; 2]); 7] = [
     ("0.4.0", 10, [20, 23, 25], [21, 21]),
     ("0.5.0", 11, [20, 23, 25], [21, 21]),
     ("0.6.0", 12, [20, 22, 25], [21, 21]),
+    ("0.7.0", 13, [20, 23, 25], [21, 21]),
 ];
 
 const DATA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data");
