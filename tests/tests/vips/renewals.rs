@@ -222,7 +222,8 @@ fn any_ttl_can_be_set_and_decides_how_long_a_power_loss_takes() -> Result<()> {
     let mut cluster = serving(None)?;
     let refusal = cluster.cli(0, &["timing", "10ms"]).unwrap_err().to_string();
     assert!(refusal.contains("ttl is 10ms, but must be from 30ms to 600s"), "{refusal}");
-    for (ttl, outage_ms) in [("3s", 2800.0..4500.0), ("300ms", 200.0..1500.0)] {
+    // The ttl runs from the last renewal, and with 3 s the renewals are 300 ms apart.
+    for (ttl, outage_ms) in [("3s", 2600.0..4500.0), ("300ms", 200.0..1500.0)] {
         let output = cluster.wait_for("the change", |this| this.cli(1, &["timing", ttl]).ok())?;
         assert!(output.starts_with("the timing is custom (ttl 300"), "{output}");
         let loss = fail_over(&mut cluster, Fault::PowerLoss)?;
