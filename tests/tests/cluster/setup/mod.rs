@@ -13,7 +13,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::{Duration, Instant};
 
 use leasehold_lab::cluster::SOON;
-use leasehold_lab::{Observer, Result, Returns, until};
+use leasehold_lab::{Observation, Observer, Result, Returns, until};
 use leasehold_tests::booted::{BootedHost, BootedHosts};
 use leasehold_tests::examples;
 use leasehold_tests::{assert_outages_below, longest_outage};
@@ -85,15 +85,18 @@ fn observe_from(site: &BootedHosts, name: &str) -> Result<Observer> {
 
 /// Asserts that no two directors answered, and that the VIP was never down for long.
 fn assert_served_throughout(observer: Observer, returns: usize) -> Result<()> {
-    let seen = observer.stop()?;
+    assert_was_served(&observer.stop()?, returns);
+    Ok(())
+}
+
+fn assert_was_served(seen: &Observation, returns: usize) {
     let holders = seen.reply_runs(VIP).len();
     eprintln!(
         "{holders} holders in turn; the longest outage and pause: {:.1?}",
-        longest_outage(&seen)
+        longest_outage(seen)
     );
     assert_eq!(seen.duplicates(VIP, Returns::AtMost(returns)), []);
-    assert_outages_below(&seen, 0, Duration::from_secs(1));
-    Ok(())
+    assert_outages_below(seen, 0, Duration::from_secs(1));
 }
 
 #[test]

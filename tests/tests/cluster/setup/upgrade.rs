@@ -13,7 +13,8 @@ use leasehold_tests::example;
 use super::interruptions::{assert_ends_with_one_error, interrupt_in_reload, signal};
 use super::refusals::assert_refused;
 use super::{
-    SERVED, VIP, assert_served_throughout, command_of, observe_from, run_within_a_minute, traces,
+    SERVED, VIP, assert_served_throughout, assert_was_served, command_of, observe_from,
+    run_within_a_minute, traces,
 };
 
 const ALL: &str = "ds1 ds2 ds3";
@@ -101,9 +102,11 @@ check = "tcp"
 real_server = ["192.168.1.11:80", "192.168.1.12:80"]
 "#;
 
-/// Masqueraded connections do not outlive a move, so the few requests that are under way then fail.
+/// Masqueraded connections do not outlive a move, and the VIP moves away from ds1 and back.
 #[test]
-fn a_busy_site_is_upgraded_and_loses_fewer_than_one_request_in_a_thousand() -> Result<()> {
+fn a_busy_site_is_upgraded_and_loses_only_the_requests_under_way_at_a_move() -> Result<()> {
+    // The tally counts in steps of half this time.
+    const AROUND_A_MOVE_NS: u64 = 200_000_000;
     let site = with_old_release(ALL)?;
     let start_server = |nth| {
         let host = Host::new(&format!("rs{nth}"))?;
@@ -135,8 +138,20 @@ fn a_busy_site_is_upgraded_and_loses_fewer_than_one_request_in_a_thousand() -> R
     let tally = clients.finish()?;
     let counts = tally.total();
     eprintln!("{counts:?}; the longest pause between replies: {} ms", tally.pause_ns / 1_000_000);
-    assert!(counts.requests > 3000 && counts.failed * 1000 < counts.requests, "{counts:?}");
-    assert_served_throughout(observer, 1)
+    assert!(counts.requests > 3000 && counts.failed < 100, "{counts:?}");
+    let seen = observer.stop()?;
+    assert_was_served(&seen, 1);
+    let holders = seen.reply_runs(VIP);
+    assert!(holders.len() >= 3, "{holders:?}");
+    let mut judged = 0;
+    for holder in holders {
+        let between_moves = holder.first_ns + AROUND_A_MOVE_NS..holder.last_ns - AROUND_A_MOVE_NS;
+        let undisturbed = tally.during(between_moves);
+        assert_eq!(undisturbed.failed, 0, "{holder:?}");
+        judged += undisturbed.requests;
+    }
+    assert!(judged > counts.requests / 2, "only {judged} requests began between the moves");
+    Ok(())
 }
 
 #[test]
