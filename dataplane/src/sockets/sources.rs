@@ -1,10 +1,8 @@
 //! Keeps a director's own connections from using a VIP as their source: see [`SourceTable`].
 
-use std::collections::BTreeMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use leasehold_dataplane_core::plan::{SourceChoice, SourceTable};
 use leasehold_model::{Family, Source};
@@ -16,12 +14,6 @@ use tokio::sync::watch;
 
 use crate::sockets::control_traffic;
 
-/// The table changes before the kernel does, so a choice is not kept this soon after a change.
-const SETTLES_WITHIN: Duration = Duration::from_secs(2);
-
-/// How long a choice is kept, and so how long a changed route may go unnoticed.
-const KEPT_FOR: Duration = Duration::from_secs(10);
-
 /// The source table. The thread that binds VIPs writes it, and each connect reads it. All clones
 /// share one table.
 #[derive(Clone, Debug, Default)]
@@ -29,39 +21,15 @@ pub struct Sources {
     table: watch::Sender<Arc<SourceTable>>,
     /// For IPv4 and IPv6. They are kept, because a new socket costs more than a route lookup.
     lookup_sockets: Arc<[Mutex<Option<Socket>>; 2]>,
-    kept: Arc<Mutex<KeptChoices>>,
-}
-
-/// The choices for the checks' destinations. A lookup adds three system calls to the eight of a check.
-#[derive(Debug)]
-struct KeptChoices {
-    /// The choices are from this time or later. It is in the future while the kernel settles.
-    since: Instant,
-    by_destination: BTreeMap<SocketAddr, SourceChoice>,
-}
-
-impl KeptChoices {
-    fn empty(since: Instant) -> Self {
-        Self { since, by_destination: BTreeMap::new() }
-    }
-}
-
-impl Default for KeptChoices {
-    fn default() -> Self {
-        Self::empty(Instant::now())
-    }
 }
 
 impl Sources {
     pub fn set(&self, table: SourceTable) {
-        if **self.table.borrow() != table {
-            self.edit(|known| *known = table);
-        }
+        self.table.send_replace(Arc::new(table));
     }
 
     pub(crate) fn edit(&self, edit: impl FnOnce(&mut SourceTable)) {
         self.table.send_modify(|table| edit(Arc::make_mut(table)));
-        *self.kept() = KeptChoices::empty(Instant::now() + SETTLES_WITHIN);
     }
 
     /// Connects to a peer, never from a VIP.
@@ -98,7 +66,7 @@ impl Sources {
         protocol: Option<Protocol>,
     ) -> io::Result<Socket> {
         let socket = routed(source, to, kind, protocol)?;
-        let from = source.bindto.or_else(|| match self.choose_for_check(source, to) {
+        let from = source.bindto.or_else(|| match self.choose(source, to) {
             SourceChoice::Own(own) => Some(own),
             SourceChoice::Kernel | SourceChoice::OnlyVip { .. } => None,
         });
@@ -121,25 +89,6 @@ impl Sources {
             SourceChoice::Own(own) => own,
             SourceChoice::Kernel | SourceChoice::OnlyVip { .. } => picked,
         }
-    }
-
-    fn choose_for_check(&self, source: &Source, to: SocketAddr) -> SourceChoice {
-        if source.fwmark.is_some() || source.bind_if.is_some() {
-            return self.choose(source, to);
-        }
-        let mut kept = self.kept();
-        let now = Instant::now();
-        if now < kept.since {
-            return self.choose(source, to);
-        }
-        if now - kept.since > KEPT_FOR {
-            *kept = KeptChoices::empty(now);
-        }
-        *kept.by_destination.entry(to).or_insert_with(|| self.choose(source, to))
-    }
-
-    fn kept(&self) -> MutexGuard<'_, KeptChoices> {
-        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn choose(&self, source: &Source, to: SocketAddr) -> SourceChoice {

@@ -13,7 +13,7 @@ use leasehold_model::{Family, Network};
 use super::Bound;
 
 /// The VIPs that may be bound, and the machine's other addresses.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct SourceTable {
     /// Maps each VIP to its interface.
     vips: BTreeMap<IpAddr, String>,
