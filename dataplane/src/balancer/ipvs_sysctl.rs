@@ -25,8 +25,8 @@ impl IpvsSysctl {
     /// Whether IPVS keeps the conntrack entries of NAT on this host. Behind firewalld it does, although
     /// the sysctl is on only while this director holds a VIP.
     #[must_use]
-    pub fn tracks_nat(has_firewalld: bool) -> bool {
-        has_firewalld || Self::CONNTRACK.is_on()
+    pub fn tracks_nat(has_firewalld: impl FnOnce() -> bool) -> bool {
+        Self::CONNTRACK.is_on() || has_firewalld()
     }
 
     /// Switches the sysctl on, unless it is already on.

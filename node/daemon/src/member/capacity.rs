@@ -138,7 +138,7 @@ impl Raise {
             return false;
         }
         *self = Self { judged: state.config.clone(), judge_again_at: now.after(NEED_INTERVAL) };
-        let ipvs_tracks = || IpvsSysctl::tracks_nat(firewall::has_firewalld());
+        let ipvs_tracks = || IpvsSysctl::tracks_nat(firewall::has_firewalld);
         needs_conntrack(&state.balanced_config(), has_ipvs, ipvs_tracks)
     }
 }

@@ -72,5 +72,6 @@ fn an_addition_waits_for_all_members_and_outlasts_an_interruption() -> Result<()
     assert!(site.host("ds3").read(FILE).contains("web1"));
     assert!(run_within_a_minute(&site, &command).contains(SERVED));
     assert!(site.on("ds1", "leasehold member list").contains("web1"));
-    assert_served_throughout(observer, 0)
+    assert_served_throughout(observer, 0)?;
+    Ok(())
 }

@@ -84,19 +84,16 @@ fn observe_from(site: &BootedHosts, name: &str) -> Result<Observer> {
 }
 
 /// Asserts that no two directors answered, and that the VIP was never down for long.
-fn assert_served_throughout(observer: Observer, returns: usize) -> Result<()> {
-    assert_was_served(&observer.stop()?, returns);
-    Ok(())
-}
-
-fn assert_was_served(seen: &Observation, returns: usize) {
+fn assert_served_throughout(observer: Observer, returns: usize) -> Result<Observation> {
+    let seen = observer.stop()?;
     let holders = seen.reply_runs(VIP).len();
     eprintln!(
         "{holders} holders in turn; the longest outage and pause: {:.1?}",
-        longest_outage(seen)
+        longest_outage(&seen)
     );
     assert_eq!(seen.duplicates(VIP, Returns::AtMost(returns)), []);
-    assert_outages_below(seen, 0, Duration::from_secs(1));
+    assert_outages_below(&seen, 0, Duration::from_secs(1));
+    Ok(seen)
 }
 
 #[test]

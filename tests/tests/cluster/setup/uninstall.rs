@@ -159,7 +159,8 @@ fn a_retired_host_is_cleaned_and_its_cluster_goes_on() -> Result<()> {
         run_within_a_minute(&site, &format!("echo y | leasehold uninstall {name}"));
         assert_fresh(&site, name);
     }
-    assert_served_throughout(observer, 0)
+    assert_served_throughout(observer, 0)?;
+    Ok(())
 }
 
 #[test]

@@ -13,8 +13,7 @@ use leasehold_tests::example;
 use super::interruptions::{assert_ends_with_one_error, interrupt_in_reload, signal};
 use super::refusals::assert_refused;
 use super::{
-    SERVED, VIP, assert_served_throughout, assert_was_served, command_of, observe_from,
-    run_within_a_minute, traces,
+    SERVED, VIP, assert_served_throughout, command_of, observe_from, run_within_a_minute, traces,
 };
 
 const ALL: &str = "ds1 ds2 ds3";
@@ -139,8 +138,7 @@ fn a_busy_site_is_upgraded_and_loses_only_the_requests_under_way_at_a_move() -> 
     let counts = tally.total();
     eprintln!("{counts:?}; the longest pause between replies: {} ms", tally.pause_ns / 1_000_000);
     assert!(counts.requests > 3000 && counts.failed < 100, "{counts:?}");
-    let seen = observer.stop()?;
-    assert_was_served(&seen, 1);
+    let seen = assert_served_throughout(observer, 1)?;
     let holders = seen.reply_runs(VIP);
     assert!(holders.len() >= 3, "{holders:?}");
     let mut judged = 0;
@@ -175,7 +173,8 @@ fn copied_binaries_are_upgraded_despite_an_interruption_but_not_beside_a_dead_ho
     let output = run_within_a_minute(&site, command);
     assert_eq!(upgraded_hosts(&output), ["ds3", "ds1"]);
     assert_upgraded(&site, ALL);
-    assert_served_throughout(observer, 1)
+    assert_served_throughout(observer, 1)?;
+    Ok(())
 }
 
 #[test]
@@ -228,7 +227,8 @@ fn a_cluster_that_tracks_a_service_is_upgraded_and_grows() -> Result<()> {
         run_within_a_minute(&site, &format!("leasehold {}", setup.replace("ds3", "ds3 ds4")));
     assert!(grown.contains(SERVED), "{grown}");
     assert_eq!(site.on("ds4", "leasehold export"), before);
-    assert_served_throughout(observer, 1)
+    assert_served_throughout(observer, 1)?;
+    Ok(())
 }
 
 #[test]

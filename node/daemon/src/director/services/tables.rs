@@ -92,7 +92,7 @@ impl Tables {
             None => {}
         }
         let is_ipvs = matches!(balancer, Some(Balancer::Ipvs(_)));
-        let ipvs_tracks = || IpvsSysctl::tracks_nat(has_firewalld);
+        let ipvs_tracks = || IpvsSysctl::tracks_nat(|| has_firewalld);
         // A migration changes nothing before its first takeover.
         let is_tracked = !synced_groups(state).is_empty()
             && (is_ipvs || !wanted.balanced.is_empty())
