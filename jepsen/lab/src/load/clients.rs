@@ -116,8 +116,9 @@ impl Run {
             };
             for _ in (0..due).take(BATCH) {
                 self.begun += 1;
-                if self.open.len() >= OPEN_MAX || self.connect(now).is_err() {
-                    self.tally.count(now).failed += 1;
+                if let Err(error) = self.connect(now) {
+                    // A reset during the handshake is reported as a refusal.
+                    self.tally.count_failure(now, error.kind() == ErrorKind::ConnectionReset);
                 }
             }
             let wait_ms: u8 = if due > BATCH as u64 { 0 } else { 2 };
@@ -137,6 +138,9 @@ impl Run {
     }
 
     fn connect(&mut self, now: u64) -> io::Result<()> {
+        if self.open.len() >= OPEN_MAX {
+            return Err(Errno::EMFILE.into());
+        }
         let Plan { to, work, .. } = self.plan;
         let socket = Socket::new(Domain::for_address(to), Type::STREAM.nonblocking(), None)?;
         setsockopt(&socket, sockopt::IpBindAddressNoPort, &true)?;
@@ -194,7 +198,7 @@ impl Run {
     fn close(&mut self, token: u64) {
         let Some(Connection { step, begun_ns, .. }) = self.open.remove(&token) else { return };
         if step != Step::Answered || self.plan.work == Work::Session {
-            self.tally.count(begun_ns).failed += 1;
+            self.tally.count_failure(begun_ns, step != Step::Connecting);
         }
     }
 

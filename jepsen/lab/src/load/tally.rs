@@ -9,6 +9,8 @@ pub struct Counts {
     pub requests: u64,
     /// Refused, reset, closed without a reply, or given up.
     pub failed: u64,
+    /// Of those that have failed, the ones whose handshake was never completed.
+    pub unconnected: u64,
     /// Answered, but only after about a second or more.
     pub slow: u64,
 }
@@ -41,6 +43,12 @@ impl Tally {
         &mut self.steps[step]
     }
 
+    pub(super) fn count_failure(&mut self, time_ns: u64, has_connected: bool) {
+        let counts = self.count(time_ns);
+        counts.failed += 1;
+        counts.unconnected += u64::from(!has_connected);
+    }
+
     pub(super) fn note_reply(&mut self, now_ns: u64) {
         let before_ns = self.replied_ns.replace(now_ns).unwrap_or(now_ns);
         self.pause_ns = self.pause_ns.max(now_ns - before_ns);
@@ -54,6 +62,7 @@ impl Tally {
         steps.fold(Counts::default(), |sum, (step, _)| Counts {
             requests: sum.requests + step.requests,
             failed: sum.failed + step.failed,
+            unconnected: sum.unconnected + step.unconnected,
             slow: sum.slow + step.slow,
         })
     }

@@ -12,9 +12,9 @@ use super::site::{INSTANCE, Site};
 use crate::bench::wait_out;
 use crate::workload::pool::failed;
 
-pub(super) const HEAD: &str = "| balancer | fault | requests | failed | slow | \
-    broken open connections | healthy servers taken out |\n\
-    | --- | --- | --- | --- | --- | --- | --- |";
+pub(super) const HEAD: &str = "| balancer | fault | requests | failed | of these, in the handshake | \
+    slow | broken open connections | healthy servers taken out |\n\
+    | --- | --- | --- | --- | --- | --- | --- | --- |";
 
 const SESSIONS: u64 = 100;
 const SESSIONS_OPEN_WITHIN: Duration = Duration::from_millis(300);
@@ -44,16 +44,21 @@ pub(super) struct Injected {
 
 impl Injected {
     /// No fault may cost a healthy server, no move an open connection, and a reload must cost nothing.
+    /// A dead server may cost only the requests that it had accepted.
     pub(super) fn is_good(&self, tally: &Tally) -> bool {
-        let is_free = self.broken == 0 && tally.during(self.span_ns.clone()).failed == 0;
+        let Counts { failed, unconnected, .. } = tally.during(self.span_ns.clone());
         self.taken_out == 0
-            && (self.broken == 0 || !matches!(self.fault, Fault::Move(_)))
-            && (is_free || self.fault != Fault::Reload)
+            && match self.fault {
+                Fault::Flood => true,
+                Fault::Move(_) => self.broken == 0,
+                Fault::Reload => self.broken == 0 && failed == 0,
+                Fault::DeadServer => unconnected == 0,
+            }
     }
 
     pub(super) fn row(&self, balancer: &str, tally: &Tally) -> String {
         let Self { fault, span_ns, broken, taken_out } = self;
-        let Counts { requests, failed, slow } = tally.during(span_ns.clone());
+        let Counts { requests, failed, unconnected, slow } = tally.during(span_ns.clone());
         let fault = match fault {
             Fault::Flood => "a SYN flood",
             Fault::Move(0) => "the move back",
@@ -62,8 +67,8 @@ impl Injected {
             Fault::DeadServer => "a server dies",
         };
         format!(
-            "| {balancer} | {fault} | {requests} | {failed} | {slow} | {broken} of {SESSIONS} | \
-             {taken_out} |"
+            "| {balancer} | {fault} | {requests} | {failed} | {unconnected} | {slow} | \
+             {broken} of {SESSIONS} | {taken_out} |"
         )
     }
 }

@@ -53,7 +53,7 @@ fn overload(site: &Site, options: &Options) -> Result<(String, bool)> {
     }
     let end_ns = now_ns();
     let later = site.clients(site.service, Work::ServerCloses, Pace::Rate(RATE_AFTER))?;
-    let counts @ Counts { requests, failed, slow } = clients.finish()?.total();
+    let counts @ Counts { requests, failed, slow, .. } = clients.finish()?.total();
     let after_ns = |seconds| end_ns + nanos(Duration::from_secs(seconds));
     wait_out(Duration::from_nanos(after_ns(WATCHED_AFTER_S).saturating_sub(now_ns())))?;
     let later = later.finish()?;

@@ -142,7 +142,7 @@ fn load(
     let injected = has(Part::Faults).then(|| faults::inject_all(site, options));
     let tally = clients.finish()?;
 
-    let counts @ Counts { requests, failed, slow } = tally.during(0..end_ns);
+    let counts @ Counts { requests, failed, slow, .. } = tally.during(0..end_ns);
     let mut good = is_borne(counts) && has_rate(counts, rate, seconds) && taken_out == 0;
     if has(Part::Steady) {
         let moves = if has_moved { "some" } else { "none" };
@@ -177,7 +177,7 @@ fn choose_rate(site: &Site, options: &Options) -> Result<u64> {
 }
 
 /// Whether fewer than 1 request in 1,000 has failed, and fewer than 1 in 100 was slow.
-fn is_borne(Counts { requests, failed, slow }: Counts) -> bool {
+fn is_borne(Counts { requests, failed, slow, .. }: Counts) -> bool {
     failed * 1000 < requests && slow * 100 < requests
 }
 
@@ -196,7 +196,7 @@ mod tests {
 
     #[test]
     fn a_load_is_borne_only_below_both_limits() {
-        let counts = |requests, failed, slow| Counts { requests, failed, slow };
+        let counts = |requests, failed, slow| Counts { requests, failed, slow, unconnected: 0 };
         let all = [counts(2000, 1, 19), counts(2000, 2, 0), counts(2000, 0, 20), counts(0, 0, 0)];
         assert_eq!(all.map(is_borne), [true, false, false, false]);
         assert!(has_rate(all[0], 200, 10) && !has_rate(all[0], 200, 11));
