@@ -380,7 +380,7 @@ pub struct CopyRequest {
     pub parts: ::prost::alloc::vec::Vec<CopyPart>,
 }
 /// A piece of one group's stream. A stream begins with a snapshot, between whose records the changes go.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CopyPart {
     #[prost(uint32, tag = "1")]
     pub group: u32,
@@ -396,8 +396,8 @@ pub struct CopyPart {
     /// Each record begins with a byte that has, from its highest bit down: whether it is IPv6, whether
     /// another director can carry it on, three bits for its kind (TCP, UDP, and the templates of TCP, of
     /// UDP and of a firewall mark), and three for its state (opening, established, half-closed, maybe
-    /// closed, lost, closed). Four addresses follow, each with its port, in network byte order: the
-    /// client, the VIP, the real server, and the source that the real server sees.
+    /// closed, lost, closed, in TIME_WAIT). Four addresses follow, each with its port, in network byte
+    /// order: the client, the VIP, the real server, and the source that the real server sees.
     #[prost(bytes = "vec", tag = "5")]
     pub records: ::prost::alloc::vec::Vec<u8>,
     /// The callee now removes the records that this stream has not had.
@@ -406,6 +406,18 @@ pub struct CopyPart {
     /// The caller took over without a copy, and wants those records.
     #[prost(bool, tag = "7")]
     pub asks_for_rest: bool,
+    /// The closed connections with source NAT that this stream has not had, the oldest first.
+    #[prost(message, repeated, tag = "8")]
+    pub time_waits: ::prost::alloc::vec::Vec<CopyTimeWaits>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyTimeWaits {
+    /// For how much longer their source ports must stay out of use.
+    #[prost(uint32, tag = "1")]
+    pub left_ms: u32,
+    /// As in CopyPart.
+    #[prost(bytes = "vec", tag = "2")]
+    pub records: ::prost::alloc::vec::Vec<u8>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CopyResponse {

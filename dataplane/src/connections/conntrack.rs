@@ -120,6 +120,7 @@ impl Entry {
             (Protocol::Tcp, ESTABLISHED) if has(number::ASSURED) => (Kind::Tcp, State::Established),
             (Protocol::Tcp, SYN_SENT..=ESTABLISHED) => (Kind::Tcp, State::Opening),
             (Protocol::Tcp, FIN_WAIT..=LAST_ACK) => (Kind::Tcp, State::HalfClosed),
+            (Protocol::Tcp, TIME_WAIT) => (Kind::Tcp, State::TimeWait),
             (Protocol::Tcp, _) => (Kind::Tcp, State::Closed),
         };
         let record = Record::new(kind, self.client, self.destination, self.real);

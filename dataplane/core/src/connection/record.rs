@@ -51,6 +51,8 @@ pub enum State {
     Lost,
     /// This removes the record.
     Closed,
+    /// Closed by a FIN from both sides. Conntrack still keeps the source port out of use.
+    TimeWait,
 }
 
 /// Tells a record from the others. The client's port comes first, as it settles most comparisons.
@@ -86,14 +88,20 @@ impl Kind {
 }
 
 impl State {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Opening,
         Self::Established,
         Self::HalfClosed,
         Self::MaybeClosed,
         Self::Lost,
         Self::Closed,
+        Self::TimeWait,
     ];
+
+    #[must_use]
+    pub fn is_closed(self) -> bool {
+        matches!(self, Self::Closed | Self::TimeWait)
+    }
 }
 
 impl Record {
@@ -127,7 +135,7 @@ impl Record {
             State::Established => FlowState::Established,
             State::HalfClosed => FlowState::HalfClosed,
             State::MaybeClosed => FlowState::MaybeClosed { idle },
-            State::Lost | State::Closed => FlowState::Closed,
+            State::Lost | State::Closed | State::TimeWait => FlowState::Closed,
         };
         let Self { client, vip: destination, real: translated, .. } = *self;
         Flow { protocol: self.kind.protocol(), state, client, destination, translated }
@@ -137,7 +145,7 @@ impl Record {
     /// handshake repeats its SYN, and may not exist at all.
     #[must_use]
     pub fn waiting_client(&self) -> Option<ClientConnection> {
-        (self.kind == Kind::Tcp && !matches!(self.state, State::Opening | State::Closed))
+        (self.kind == Kind::Tcp && self.state != State::Opening && !self.state.is_closed())
             .then(|| ClientConnection::new(self.vip, self.client))
     }
 

@@ -209,7 +209,7 @@ impl Scope {
         }
         match (record.state, &self.backend) {
             (State::Opening, _) => Some(OPENING_FOR),
-            (State::Lost | State::Closed, _) => Some(LOST_FOR),
+            (State::Lost | State::Closed | State::TimeWait, _) => Some(LOST_FOR),
             (_, Backend::Ipvs { timeouts, .. }) if !self.is_tracked(record, place) => {
                 Some(timeouts.of(record))
             }

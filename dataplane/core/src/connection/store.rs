@@ -75,7 +75,7 @@ impl Store {
     pub fn put(&mut self, group: GroupId, record: &Record, origin: Origin, now: BootNanos) -> Put {
         self.clock = self.clock.max(now);
         let id = record.id();
-        let new = (record.state != State::Closed).then_some(*record);
+        let new = (!record.state.is_closed()).then_some(*record);
         let entry = Entry::of(record, origin, self.clock);
         let old = match (self.entries.entry((group, id)), new) {
             (btree_map::Entry::Occupied(mut known), Some(_)) => Some(known.insert(entry)),

@@ -51,7 +51,7 @@ pub use removals::{Expiry, Removals};
 pub use replies::ReplyMonitor;
 pub use sync::SyncPace;
 pub use takeovers::Takeovers;
-pub use timeouts::timeout_table;
+pub use timeouts::{SOURCE_PORT_RESTS_S, timeout_table};
 
 /// The key by which the kernel identifies a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -23,7 +23,8 @@ type Policy = (&'static str, u32);
 const NAT: Policy = ("timeouts-nat", 10);
 /// A real server keeps a closed connection for 60 s. The next client to get its source port would have
 /// other sequence numbers and timestamps, so the server could ignore its SYN.
-const SOURCE_NAT: Policy = ("timeouts-source-nat", 65);
+pub const SOURCE_PORT_RESTS_S: u32 = 65;
+const SOURCE_NAT: Policy = ("timeouts-source-nat", SOURCE_PORT_RESTS_S);
 
 /// The table for the TCP services with NAT; empty if there are none. It switches conntrack on.
 ///

@@ -1,6 +1,7 @@
 //! Writes and deletes the conntrack entries of records.
 
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
 use std::{fs, io};
 
 use leasehold_dataplane_core::connection::{Kind, Record, State};
@@ -8,7 +9,7 @@ use netlink_packet_core::{NLM_F_CREATE, NLM_F_EXCL, NetlinkBuffer};
 use netlink_sys::Socket;
 use netlink_sys::protocols::NETLINK_NETFILTER;
 
-use crate::connections::conntrack::{CLOSE_WAIT, ESTABLISHED, header, number};
+use crate::connections::conntrack::{CLOSE_WAIT, ESTABLISHED, TIME_WAIT, header, number};
 use crate::host::sysctl::conntrack_path;
 use crate::netlink::raw::{self, Reply, nest, put};
 
@@ -26,6 +27,8 @@ const NAT_PORTS: (u16, [u16; 2]) = (3, [1, 2]);
 const TCP_FLAGS: [u16; 2] = [4, 5];
 /// `IP_CT_TCP_FLAG_BE_LIBERAL`, with its mask. A record has no windows to check a segment against.
 const BE_LIBERAL: [u8; 2] = [8, 8];
+/// `IP_CT_TCP_FLAG_CLOSE_INIT`, with its mask. It lets the client's next SYN replace the entry.
+const CLOSE_INIT: [u8; 2] = [4, 4];
 
 /// The kernel answers only a request that fails, and does so before the request returns.
 #[derive(Debug)]
@@ -57,11 +60,8 @@ impl Entries {
         is_ipvs: bool,
     ) -> io::Result<Vec<(Record, io::Error)>> {
         let timeouts = Timeouts::read()?;
-        let create = |record: &Record, bytes: &mut Vec<u8>| {
-            let entry = entry(record, &timeouts, is_ipvs);
-            let flags = NLM_F_CREATE | NLM_F_EXCL;
-            raw::emit(number::NEW, flags, header(record.vip.ip()), &entry, bytes);
-        };
+        let create =
+            |record: &Record, bytes: &mut _| create(record, timeouts.of(record), is_ipvs, bytes);
         let mut refused = self.request_each(records, |_, _| (), create)?;
         // An entry from an earlier lease is in the way, or one that a real server's packet has made.
         let blocked = refused.extract_if(.., |(_, why)| why.kind() == io::ErrorKind::AlreadyExists);
@@ -75,6 +75,18 @@ impl Entries {
         };
         refused.extend(self.request_each(&blocked, clear, create)?);
         Ok(refused)
+    }
+
+    /// An entry that is in the way is newer, so a refusal needs no answer.
+    pub(super) fn write_time_waits(
+        &self,
+        records: &[Record],
+        left: Duration,
+        is_ipvs: bool,
+    ) -> io::Result<()> {
+        let left_s = left.as_secs() as u32 + 1;
+        let create = |record: &Record, bytes: &mut _| create(record, left_s, is_ipvs, bytes);
+        self.request_each(records, |_, _| (), create).map(drop)
     }
 
     pub(super) fn erase(&self, records: &[Record]) -> io::Result<()> {
@@ -132,6 +144,15 @@ impl Timeouts {
             udp: read("udp_timeout_stream")?,
         })
     }
+
+    fn of(&self, record: &Record) -> u32 {
+        match (record.kind, record.state) {
+            (Kind::Udp, _) => self.udp,
+            (_, State::Opening) => OPENING_S,
+            (_, State::Established) => self.established,
+            (_, _) => self.half_closed,
+        }
+    }
 }
 
 /// Deletes the entry that has these `ends` in either direction.
@@ -141,33 +162,37 @@ fn delete(record: &Record, ends: [SocketAddr; 2], bytes: &mut Vec<u8>) {
     raw::emit(number::DELETE, 0, header(record.vip.ip()), &attributes, bytes);
 }
 
-fn entry(record: &Record, timeouts: &Timeouts, is_ipvs: bool) -> Vec<u8> {
+fn create(record: &Record, timeout_s: u32, is_ipvs: bool, bytes: &mut Vec<u8>) {
+    let entry = entry(record, timeout_s, is_ipvs);
+    raw::emit(number::NEW, NLM_F_CREATE | NLM_F_EXCL, header(record.vip.ip()), &entry, bytes);
+}
+
+fn entry(record: &Record, timeout_s: u32, is_ipvs: bool) -> Vec<u8> {
     let Record { kind, state, client, vip, real, source, .. } = *record;
-    let (tcp_state, assured, timeout_s) = match (kind, state) {
-        (Kind::Udp, _) => (None, number::ASSURED, timeouts.udp),
-        (_, State::Opening) => (Some(ESTABLISHED), 0, OPENING_S),
-        (_, State::Established) => (Some(ESTABLISHED), number::ASSURED, timeouts.established),
-        (_, _) => (Some(CLOSE_WAIT), number::ASSURED, timeouts.half_closed),
+    let assured = number::SEEN_REPLY | number::ASSURED;
+    let (tcp, status) = match (kind, state) {
+        (Kind::Udp, _) => (None, assured),
+        (_, State::Opening) => (Some((ESTABLISHED, BE_LIBERAL)), number::SEEN_REPLY),
+        (_, State::Established) => (Some((ESTABLISHED, BE_LIBERAL)), assured),
+        // An entry without a reply lets no packet through a later hold, and gives way in a full table.
+        (_, State::TimeWait) => (Some((TIME_WAIT, CLOSE_INIT)), 0),
+        (_, _) => (Some((CLOSE_WAIT, BE_LIBERAL)), assured),
     };
     let mut bytes = Vec::with_capacity(320);
     tuple(&mut bytes, number::ORIGINAL, kind, [client, vip]);
     tuple(&mut bytes, number::REPLY, kind, [if is_ipvs { real } else { vip }, client]);
-    put(
-        &mut bytes,
-        number::STATUS,
-        &(number::CONFIRMED | number::SEEN_REPLY | assured).to_be_bytes(),
-    );
+    put(&mut bytes, number::STATUS, &(number::CONFIRMED | status).to_be_bytes());
     put(&mut bytes, number::TIMEOUT, &timeout_s.to_be_bytes());
     if !is_ipvs {
         translation(&mut bytes, number::DESTINATION_NAT, real);
     }
     // Even without source NAT, since the kernel would otherwise avoid an old entry by another port.
     translation(&mut bytes, number::SOURCE_NAT, source);
-    if let Some(tcp_state) = tcp_state {
+    if let Some((tcp_state, flags)) = tcp {
         nest(&mut bytes, number::PROTOCOL_INFO, |bytes| {
             nest(bytes, number::TCP, |bytes| {
                 put(bytes, number::TCP_STATE, &[tcp_state]);
-                TCP_FLAGS.iter().for_each(|direction| put(bytes, *direction, &BE_LIBERAL));
+                TCP_FLAGS.iter().for_each(|direction| put(bytes, *direction, &flags));
             });
         });
     }

@@ -135,7 +135,7 @@ impl Events {
 fn conntrack_event(datagram: &[u8]) -> Option<Event> {
     let Reply::Object { kind, attributes } = raw::replies(datagram).next()? else { return None };
     let mut record = Entry::parse(attributes)?.record()?;
-    if libc::c_int::from(kind) == number::DELETE && record.state != State::Closed {
+    if libc::c_int::from(kind) == number::DELETE && !record.state.is_closed() {
         record.state = State::Lost;
     }
     Some(Event::Changed(record, Source::Conntrack))

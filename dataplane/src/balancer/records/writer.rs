@@ -1,8 +1,9 @@
 //! Writes records into the kernel's tables, and erases their entries. All calls block for a moment.
 
 use std::io;
+use std::time::Duration;
 
-use leasehold_dataplane_core::connection::{Backend, Record, Scope, State};
+use leasehold_dataplane_core::connection::{Backend, Record, Scope};
 use leasehold_ipvs::Synced;
 
 use super::conntrack::Entries;
@@ -62,6 +63,20 @@ impl Writer {
         Ok(refused)
     }
 
+    /// Writes the conntrack entries of closed connections, which last for the time that is `left`.
+    ///
+    /// # Errors
+    /// If the kernel can't be reached.
+    pub fn write_time_waits(
+        &mut self,
+        records: &[Record],
+        left: Duration,
+        scope: &Scope,
+    ) -> io::Result<()> {
+        let entries = opened(&mut self.conntrack, Entries::open)?;
+        entries.write_time_waits(records, left, scope.is_ipvs())
+    }
+
     /// Erases the entries of a slice of records.
     ///
     /// # Errors
@@ -69,7 +84,7 @@ impl Writer {
     pub fn erase(&mut self, records: &[Record], scope: &Scope) -> io::Result<()> {
         // IPVS deletes conntrack's entry with its own. That of a closed connection can stay in IPVS.
         let (in_ipvs, mut in_conntrack): (Vec<Record>, Vec<Record>) =
-            records.iter().partition(|it| scope.is_ipvs() && it.state != State::Closed);
+            records.iter().partition(|it| scope.is_ipvs() && !it.state.is_closed());
         if !in_ipvs.is_empty() {
             self.write_to_ipvs(in_ipvs.iter().map(ipvs::expiring))?;
         }

@@ -11,6 +11,7 @@ ANSWER, REPLY, PIECE = b"a", b"r", b"."
 FRAME = struct.Struct("!cccxIQ")
 TICK, SENT_PER_TICK, FRAMES_PER_PIECE, EXTRA_MAX, BATCH = 0.1, 40, 2, 2000, 200
 RESET_ON_CLOSE = socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0)
+FIN_ON_CLOSE = socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 0, 0)
 poll, ends, signals = select.epoll(), {}, set()
 
 
@@ -94,6 +95,8 @@ def serve(name, port):
                     waiting += [served] * (data in (WAITS, DOWNLOADS))
                     downloads += [served] * (data == DOWNLOADS)
             else:
+                if served.kind is None:
+                    served.end.setsockopt(*FIN_ON_CLOSE)
                 ends.pop(number).end.close()
 
 

@@ -1,6 +1,7 @@
 //! Balanced connections outlive their director, or their clients are told.
 
 mod ipvs;
+mod source_ports;
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr};

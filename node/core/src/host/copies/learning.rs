@@ -1,6 +1,9 @@
 //! Keeps the records of the held groups equal to the kernel's entries, by its events.
 
+use std::time::Duration;
+
 use leasehold_dataplane_core::connection::{Id, Kind, Origin, Record, Source, State, Stored};
+use leasehold_dataplane_core::service::SOURCE_PORT_RESTS_S;
 use leasehold_dataplane_core::tickle::ClientConnection;
 use leasehold_model::{BootNanos, GroupId};
 
@@ -24,8 +27,10 @@ impl Copies {
             && known.is_some_and(|it| matches!(it.origin, Origin::Copy | Origin::Written));
         match record.state {
             State::Lost => return self.handle_deleted(group, &record, known, now),
-            State::Closed => {
+            State::Closed | State::TimeWait => {
                 self.scans.handle_closed(record.id());
+                let left = Duration::from_secs(SOURCE_PORT_RESTS_S.into());
+                self.held.entry(group).and_modify(|held| held.time_waits.add(&record, left, now));
                 if is_written && source == Source::Conntrack && !self.scope.is_own(&record) {
                     self.upkeep.handle_closed_copy(group, &record);
                 }
@@ -83,7 +88,7 @@ impl Copies {
             true => self.store.handshakes() >= HANDSHAKES_MAX,
             false => self.store.others() >= self.records_max,
         };
-        if is_full && record.state != State::Closed && was_opening != Some(is_opening) {
+        if is_full && !record.state.is_closed() && was_opening != Some(is_opening) {
             self.full_at = if is_opening { self.full_at } else { Some(now) };
             self.remove(group, record, now);
         } else {

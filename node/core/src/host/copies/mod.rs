@@ -15,6 +15,7 @@ mod scans;
 mod sending;
 #[cfg(test)]
 mod tests;
+mod time_wait;
 mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -33,11 +34,13 @@ use receiving::Received;
 use restoring::Restore;
 use scans::Scans;
 use sending::Standby;
+use time_wait::{Log, Position};
 use upkeep::Upkeep;
 
 pub use receiving::Answer;
 pub use restoring::{Hold, Writes};
 pub use sending::{Outcome, Part};
+pub use time_wait::TimeWaits;
 
 /// The most connections, flows and templates that a holder learns, with the copies that it has.
 pub const RECORDS_MAX: usize = 1 << 20;
@@ -83,6 +86,7 @@ struct Holding {
     restore: Option<Restore>,
     /// What the standbys have returned since, and is not written yet.
     late: Vec<Record>,
+    time_waits: Log,
 }
 
 impl Copies {
@@ -188,16 +192,18 @@ impl Copies {
 
     /// Without `is_new_lease`, the group has only got its first service.
     fn take_over(&mut self, group: GroupId, epoch: Epoch, is_new_lease: bool, now: BootNanos) {
-        let had_copy = self.end_receiving(group);
+        let Received { is_current: had_copy, mut time_waits, .. } = self.end_receiving(group);
         // The kernel may have entries from an earlier run, or from an earlier group.
         if !had_copy && is_new_lease {
             self.scans.request();
         }
         // Another director may have held the group in between.
-        if self.held.contains_key(&group) {
+        if let Some(earlier) = self.held.remove(&group) {
+            time_waits = earlier.time_waits;
             self.store.inherit(group);
             self.upkeep.erase_closed_copies(group, now);
         }
+        time_waits.mark_unwritten();
         self.scans.undecided.remove(&group);
         self.standbys.values_mut().for_each(|standby| standby.forget(group));
         let since = self.store.mark(now);
@@ -209,6 +215,7 @@ impl Copies {
                 had_copy,
                 restore: Some(Restore::all(self.store.others(), now)),
                 late: Vec::new(),
+                time_waits,
             },
         );
     }
@@ -277,7 +284,8 @@ impl Copies {
         let calls = self.standbys.values().filter_map(Standby::next_call);
         let calls = calls.map(|due| due.max(self.busy_until()));
         let erasure = if self.is_restoring() { None } else { self.upkeep.next_erasure() };
-        calls.chain(self.next_write(now)).chain(erasure).chain(self.next_scan()).min()
+        let write = self.next_write(now).or_else(|| self.group_with_time_waits().map(|_| now));
+        calls.chain(write).chain(erasure).chain(self.next_scan()).min()
     }
 
     /// The held groups whose leases are open.

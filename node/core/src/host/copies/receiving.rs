@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use leasehold_dataplane_core::connection::{Origin, State, Stored, decode};
 use leasehold_model::{BootNanos, Epoch, GroupId, NodeId};
 
-use super::{Copies, HANDSHAKES_MAX, Part};
+use super::{Copies, HANDSHAKES_MAX, Log, Part, TimeWaits};
 
 /// The most bytes of records in an answer, which must stay below gRPC's 4 MiB.
 const REST_BYTES_MAX: usize = 3 << 20;
@@ -30,6 +30,7 @@ pub(super) struct Received {
     snapshot_at: BootNanos,
     /// It has all that the last holder has sent.
     pub(super) is_current: bool,
+    pub(super) time_waits: Log,
 }
 
 impl Received {
@@ -62,7 +63,7 @@ impl Copies {
             let known = self.received.entry(group).or_default();
             if known.stream.is_none_or(|(_, at, number)| (at, number) < (epoch, snapshot)) {
                 let snapshot_at = self.store.mark(now);
-                *known = Received { stream, next: 0, snapshot_at, is_current: false };
+                *known = Received { stream, snapshot_at, ..Received::default() };
             }
         }
         let known = self.received.get_mut(&group);
@@ -78,6 +79,11 @@ impl Copies {
         known.next += 1;
         for record in &records {
             self.store.put(group, record, Origin::Copy, now);
+        }
+        for TimeWaits { left, records } in &part.time_waits {
+            for record in decode(records).unwrap_or_default() {
+                known.time_waits.add(&record, *left, now);
+            }
         }
         true
     }
@@ -98,13 +104,13 @@ impl Copies {
         answer.rest.extend((!rest.is_empty()).then_some((part.group, rest)));
     }
 
-    /// Call this at a takeover. Returns whether the copy was current.
-    pub(super) fn end_receiving(&mut self, group: GroupId) -> bool {
-        let Some(known) = self.received.remove(&group) else { return false };
+    /// Call this at a takeover.
+    pub(super) fn end_receiving(&mut self, group: GroupId) -> Received {
+        let known = self.received.remove(&group).unwrap_or_default();
         if !known.is_current && known.stream.is_some() {
             self.remove_superseded(group, known.snapshot_at);
         }
-        known.is_current
+        known
     }
 
     /// An unfinished snapshot has left the records of connections that have closed. If such a record

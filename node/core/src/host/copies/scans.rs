@@ -102,7 +102,7 @@ impl Copies {
             };
             let known = self.store.get(group, record.id());
             let is_newer = |seen| seen >= running.since;
-            if record.state == State::Closed
+            if record.state.is_closed()
                 || is_newer(held.since)
                 || running.closed.contains(&record.id())
                 || known.is_some_and(|it| is_newer(it.seen) && it.record.state != State::Lost)

@@ -8,10 +8,12 @@ use std::time::Duration;
 use leasehold_dataplane_core::connection::{Id, Record, decode};
 use leasehold_model::{Backoff, BootNanos, Epoch, GroupId, NodeId};
 
-use super::{Answer, Copies};
+use super::{Answer, Copies, Position, TimeWaits};
 
-/// The most records of snapshots in a call. With the changes, a call stays below gRPC's 4 MiB.
+/// The most records of snapshots in a call. With the rest, a call stays below gRPC's 4 MiB.
 const SNAPSHOT_SLICE: usize = 4096;
+/// A call takes no further closed connections once it has this many bytes of them.
+const TIME_WAIT_BYTES: usize = 512 << 10;
 /// A standby that lacks more changes begins anew.
 const QUEUED_BYTES_MAX: usize = 2 << 20;
 
@@ -34,6 +36,7 @@ pub struct Part {
     /// Counts the parts since the snapshot began, from 0.
     pub sequence: u64,
     pub records: Vec<u8>,
+    pub time_waits: Vec<TimeWaits>,
     pub ends_snapshot: bool,
     /// The standby is to return the records that it has beyond the snapshot.
     pub asks_for_rest: bool,
@@ -65,6 +68,9 @@ struct Feed {
     sequence: u64,
     progress: Progress,
     changes: Vec<u8>,
+    time_waits_sent: Position,
+    /// The last call had no room for all closed connections.
+    was_cut_short: bool,
     is_in_call: bool,
     failures: u32,
     not_before: BootNanos,
@@ -83,7 +89,9 @@ enum Progress {
 
 impl Feed {
     fn has_work(&self) -> bool {
-        !self.changes.is_empty() || matches!(self.progress, Progress::NotBegun | Progress::UpTo(_))
+        !self.changes.is_empty()
+            || self.was_cut_short
+            || matches!(self.progress, Progress::NotBegun | Progress::UpTo(_))
     }
 
     fn fail(&mut self, now: BootNanos) {
@@ -146,6 +154,7 @@ impl Copies {
             self.standbys.iter_mut().filter(|(_, it)| it.next_call().is_some_and(|at| at <= now));
         for (node, standby) in due {
             let mut room = SNAPSHOT_SLICE;
+            let mut time_wait_bytes = 0;
             let mut parts = Vec::new();
             for (&group, feed) in &mut standby.feeds {
                 if !feed.has_work() || now < feed.not_before {
@@ -164,12 +173,21 @@ impl Copies {
                     feed.progress = if room == 0 { Progress::UpTo(last) } else { Progress::Sent };
                 }
                 let held = &self.held[&group];
+                let mut time_waits = Vec::new();
+                while time_wait_bytes < TIME_WAIT_BYTES
+                    && let Some(next) = held.time_waits.read(&mut feed.time_waits_sent, now)
+                {
+                    time_wait_bytes += next.records.len();
+                    time_waits.push(next);
+                }
+                feed.was_cut_short = time_wait_bytes >= TIME_WAIT_BYTES;
                 parts.push(Part {
                     group,
                     epoch: held.epoch,
                     snapshot: feed.snapshot,
                     sequence: feed.sequence,
                     records,
+                    time_waits,
                     // A holder that learns nothing gives nobody a current copy.
                     ends_snapshot: feed.progress == Progress::Sent && !self.scope.is_obstructed,
                     asks_for_rest: !held.had_copy && now.since(held.since) < ASKS_FOR,

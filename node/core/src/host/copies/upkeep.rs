@@ -46,6 +46,10 @@ impl Upkeep {
         self.erasures.values().map(|erasure| erasure.due).min()
     }
 
+    pub(super) fn is_erasing(&self, group: GroupId) -> bool {
+        self.erasures.contains_key(&group)
+    }
+
     /// A written entry accepts any sequence number. At a later takeover, it would capture the packets
     /// of a connection that has got its port meanwhile. But it stays until the lease passes on, since
     /// conntrack takes a repeated FIN for the end, while the other side may still be sending.

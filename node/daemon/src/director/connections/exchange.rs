@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_model::{Epoch, GroupId, NodeId};
-use leasehold_node_core::host::copies::{Answer, Outcome, Part};
+use leasehold_node_core::host::copies::{Answer, Outcome, Part, TimeWaits};
 use leasehold_node_lease::calling_node;
 use leasehold_proto::peer::copies_client::CopiesClient;
-use leasehold_proto::peer::{CopyPart, CopyRequest, CopyResponse, copies_server};
+use leasehold_proto::peer::{CopyPart, CopyRequest, CopyResponse, CopyTimeWaits, copies_server};
 use leasehold_raft::network::{Channels, Connections, Transport, tuned};
 use leasehold_raft::node::RaftNode;
 use tokio::sync::{mpsc, oneshot};
@@ -62,10 +62,26 @@ impl CopySender {
 
 async fn store(transport: Transport, parts: Vec<Part>) -> Outcome {
     let parts = parts.into_iter().map(|part| {
-        let Part { group, epoch, snapshot, sequence, records, ends_snapshot, asks_for_rest } = part;
+        let Part {
+            group, epoch, snapshot, sequence, records, ends_snapshot, asks_for_rest, ..
+        } = part;
         let group = group.0;
         let epoch = epoch.0;
-        CopyPart { group, epoch, snapshot, sequence, records, ends_snapshot, asks_for_rest }
+        let time_waits =
+            Vec::from_iter(part.time_waits.into_iter().map(|it| CopyTimeWaits {
+                left_ms: it.left.as_millis() as u32,
+                records: it.records,
+            }));
+        CopyPart {
+            group,
+            epoch,
+            snapshot,
+            sequence,
+            records,
+            ends_snapshot,
+            asks_for_rest,
+            time_waits,
+        }
     });
     match CopiesClient::new(transport).store(CopyRequest { parts: parts.collect() }).await {
         Ok(response) => {
@@ -107,10 +123,24 @@ impl copies_server::Copies for CopyReceiver {
                 records,
                 ends_snapshot,
                 asks_for_rest,
+                time_waits,
             } = part;
             let group = GroupId(group);
             let epoch = Epoch(epoch);
-            Part { group, epoch, snapshot, sequence, records, ends_snapshot, asks_for_rest }
+            let time_waits = Vec::from_iter(time_waits.into_iter().map(|it| TimeWaits {
+                left: Duration::from_millis(it.left_ms.into()),
+                records: it.records,
+            }));
+            Part {
+                group,
+                epoch,
+                snapshot,
+                sequence,
+                records,
+                time_waits,
+                ends_snapshot,
+                asks_for_rest,
+            }
         });
         let (sender, answer) = oneshot::channel();
         // If that fails, so does the answer.

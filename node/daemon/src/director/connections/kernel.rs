@@ -105,6 +105,7 @@ impl Kernel {
             (self.events, self.has_events) = (Events::default(), false);
         }
         if !copies.is_restoring() {
+            self.write_time_waits(copies);
             self.erase(copies);
         }
         if copies.is_scan_due(boot_now()) && self.read(copies) && copies.take_scan(boot_now()) {
@@ -158,6 +159,14 @@ impl Kernel {
         (*written, *refused) =
             (*written + records.len() - unwritten.len(), *refused + unwritten.len());
         copies.handle_unwritten(&unwritten, boot_now());
+    }
+
+    fn write_time_waits(&mut self, copies: &mut Copies) {
+        if let Some((records, left)) = copies.take_time_waits(boot_now())
+            && let Err(error) = self.writer.write_time_waits(&records, left, copies.scope())
+        {
+            tracing::debug!(%error, "cannot write the entries of closed connections");
+        }
     }
 
     fn log_takeover(&mut self) {

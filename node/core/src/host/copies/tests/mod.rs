@@ -2,6 +2,7 @@
 
 mod rules;
 mod simulation;
+mod time_wait;
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -24,6 +25,8 @@ const CONFIG: &str = "[instance.web]\nvirtual_router_id = 1\ninterface = 'eth0'\
 struct Director {
     copies: Copies,
     kernel: BTreeMap<Id, Record>,
+    /// The written entries of closed connections, and when they expire.
+    time_waits: Vec<(Record, BootNanos)>,
     told: BTreeSet<ClientConnection>,
 }
 
@@ -47,7 +50,12 @@ fn client(record: &Record) -> ClientConnection {
 
 impl Director {
     fn new(node: NodeId) -> Self {
-        Self { copies: Copies::new(node), kernel: BTreeMap::new(), told: BTreeSet::new() }
+        Self {
+            copies: Copies::new(node),
+            kernel: BTreeMap::new(),
+            time_waits: Vec::new(),
+            told: BTreeSet::new(),
+        }
     }
 
     fn records(&self) -> Vec<Record> {
@@ -58,6 +66,9 @@ impl Director {
     fn work(&mut self, now: BootNanos) {
         for record in self.copies.take_writes(now).records {
             self.kernel.insert(record.id(), record);
+        }
+        if let Some((records, left)) = self.copies.take_time_waits(now) {
+            self.time_waits.extend(records.into_iter().map(|record| (record, now.after(left))));
         }
         for record in self.copies.take_erasures(now) {
             self.kernel.remove(&record.id());
@@ -133,7 +144,9 @@ impl Site {
         let holder = self.holder();
         let Director { copies, kernel, .. } = &mut self.directors[holder];
         match record.state {
-            RecordState::Closed | RecordState::Lost => kernel.remove(&record.id()),
+            RecordState::Closed | RecordState::TimeWait | RecordState::Lost => {
+                kernel.remove(&record.id())
+            }
             RecordState::Opening
             | RecordState::Established
             | RecordState::HalfClosed

@@ -149,6 +149,7 @@ fn a_record_from_before_an_unfinished_snapshot_gives_way_to_a_newer_one_with_its
         records,
         ends_snapshot: false,
         asks_for_rest: false,
+        time_waits: Vec::new(),
     };
     site.directors[1].copies.handle_parts(NODES[0], &[first_part], site.now);
     site.grant(1);
@@ -274,6 +275,7 @@ fn only_the_holder_in_the_log_begins_a_snapshot() {
         records: Vec::new(),
         ends_snapshot: true,
         asks_for_rest: false,
+        time_waits: Vec::new(),
     };
     for (sender, epoch) in [(NODES[2], 1), (NODES[0], 2)] {
         let answer = site.directors[1].copies.handle_parts(sender, &[part(epoch)], site.now);
