@@ -35,7 +35,7 @@ fn time_waits(site: &Site, count: usize) -> Result<Vec<u32>> {
     let client = Ipv4Addr::from(CLIENTS[0]).to_string();
     let words = ["-L", "-p", "tcp", "-s", &client, "--state", "TIME_WAIT"];
     let seconds = || {
-        let listed = site.holder_host().run("conntrack", &words).unwrap_or_default();
+        let listed = site.holder_host().run("conntrack", &words).expect("conntrack");
         Vec::from_iter(listed.lines().filter_map(|it| it.split_whitespace().nth(2)?.parse().ok()))
     };
     site.cluster.eventually("the entries in TIME_WAIT", seconds, |all| all.len() == count)

@@ -63,12 +63,19 @@ impl CopySender {
 async fn store(transport: Transport, parts: Vec<Part>) -> Outcome {
     let parts = parts.into_iter().map(|part| {
         let Part {
-            group, epoch, snapshot, sequence, records, ends_snapshot, asks_for_rest, ..
+            group,
+            epoch,
+            snapshot,
+            sequence,
+            records,
+            ends_snapshot,
+            asks_for_rest,
+            time_waits,
         } = part;
         let group = group.0;
         let epoch = epoch.0;
         let time_waits =
-            Vec::from_iter(part.time_waits.into_iter().map(|it| CopyTimeWaits {
+            Vec::from_iter(time_waits.into_iter().map(|it| CopyTimeWaits {
                 left_ms: it.left.as_millis() as u32,
                 records: it.records,
             }));
