@@ -283,9 +283,10 @@ impl Copies {
     pub fn poll_timeout(&self, now: BootNanos) -> Option<BootNanos> {
         let calls = self.standbys.values().filter_map(Standby::next_call);
         let calls = calls.map(|due| due.max(self.busy_until()));
-        let erasure = if self.is_restoring() { None } else { self.upkeep.next_erasure() };
-        let write = self.next_write(now).or_else(|| self.group_with_time_waits().map(|_| now));
-        calls.chain(write).chain(erasure).chain(self.next_scan()).min()
+        let erasures = self.erasures().map(|(_, due)| due).filter(|_| !self.is_restoring());
+        let time_waits = self.group_with_time_waits().map(|_| self.upkeep.paused_until.max(now));
+        let writes = self.next_write(now).into_iter().chain(time_waits);
+        calls.chain(writes).chain(erasures).chain(self.next_scan()).min()
     }
 
     /// The held groups whose leases are open.

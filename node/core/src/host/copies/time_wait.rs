@@ -105,7 +105,8 @@ impl Copies {
     /// The next closed connections to write, and for how long their entries must last. The newest come
     /// first, since a client may have used its port twice.
     pub fn take_time_waits(&mut self, now: BootNanos) -> Option<(Vec<Record>, Duration)> {
-        let group = self.group_with_time_waits()?;
+        let group = self.group_with_time_waits().filter(|_| self.upkeep.paused_until <= now)?;
+        self.upkeep.pause(now);
         let log = &mut self.held.get_mut(&group)?.time_waits;
         log.unwritten -= 1;
         let slice = &log.slices[log.unwritten - log.dropped];

@@ -14,7 +14,7 @@ use super::Copies;
 const ERASED_AFTER: Duration = Duration::from_secs(2);
 /// The most entries that are erased at a time.
 const SLICE: usize = 256;
-/// Nobody waits for a former holder, so it leaves most of a core to others.
+/// Follows each slice of work for which no client waits, which leaves most of a core to others.
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// A tick looks at this part of a group's records, within these bounds.
@@ -31,6 +31,7 @@ pub(super) struct Upkeep {
     closed_copies: BTreeMap<GroupId, Vec<u8>>,
     /// The record at which each group's last sweep has stopped.
     swept: BTreeMap<GroupId, Id>,
+    pub(super) paused_until: BootNanos,
 }
 
 #[derive(Debug, Default)]
@@ -42,8 +43,8 @@ struct Erasure {
 }
 
 impl Upkeep {
-    pub(super) fn next_erasure(&self) -> Option<BootNanos> {
-        self.erasures.values().map(|erasure| erasure.due).min()
+    pub(super) fn pause(&mut self, now: BootNanos) {
+        self.paused_until = now.after(PAUSE);
     }
 
     pub(super) fn is_erasing(&self, group: GroupId) -> bool {
@@ -88,21 +89,28 @@ impl Upkeep {
 }
 
 impl Copies {
+    /// When each group's erasure goes on. That of a held group ignores the pause, since clients wait.
+    pub(super) fn erasures(&self) -> impl Iterator<Item = (GroupId, BootNanos)> {
+        self.upkeep.erasures.iter().map(|(&group, Erasure { due, .. })| {
+            let is_held = self.held.contains_key(&group);
+            (group, if is_held { *due } else { self.upkeep.paused_until.max(*due) })
+        })
+    }
+
     #[must_use]
     pub fn is_erasure_due(&self, now: BootNanos) -> bool {
-        self.upkeep.next_erasure().is_some_and(|due| due <= now)
+        self.erasures().any(|(_, due)| due <= now)
     }
 
     /// The next records whose entries must be deleted from the kernel. Handle the waiting events first.
     pub fn take_erasures(&mut self, now: BootNanos) -> Vec<Record> {
-        let due = self.upkeep.erasures.iter_mut().find(|(_, erasure)| erasure.due <= now);
-        let Some((&group, Erasure { records, done, due })) = due else { return Vec::new() };
+        let Some((group, _)) = self.erasures().find(|(_, due)| *due <= now) else {
+            return Vec::new();
+        };
+        let Erasure { records, done, .. } = self.upkeep.erasure(group, now);
         let mut rest = &records[*done..];
         let mut slice = Vec::from_iter(std::iter::from_fn(|| Record::take(&mut rest)).take(SLICE));
         *done = records.len() - rest.len();
-        if !self.held.contains_key(&group) {
-            *due = now.after(PAUSE);
-        }
         if rest.is_empty() {
             self.upkeep.erasures.remove(&group);
         }
@@ -111,6 +119,8 @@ impl Copies {
             slice.retain(|it| {
                 self.store.get(group, it.id()).is_none_or(|it| it.record.state == State::Lost)
             });
+        } else {
+            self.upkeep.pause(now);
         }
         slice
     }

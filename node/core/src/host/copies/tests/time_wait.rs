@@ -83,3 +83,19 @@ fn a_standby_that_has_just_started_gets_each_once_even_from_a_second_holder() {
     let all = Vec::from_iter(all.into_iter().rev().map(time_wait));
     assert!(site.written_by(1) == all[1000..] && site.written_by(2) == all);
 }
+
+#[test]
+fn a_pause_follows_each_slice_of_them() {
+    let mut site = Site::new();
+    (0..10_000).for_each(|nth| site.open_and_close(connection(nth)));
+    site.run(100);
+    site.grant(1);
+    site.run(200);
+    let copies = &mut site.directors[1].copies;
+    let first = site.now.after(Duration::from_millis(10));
+    let second = first.after(Duration::from_millis(10));
+    assert!(copies.take_time_waits(first).is_some());
+    assert_eq!(copies.take_time_waits(first), None);
+    assert_eq!(copies.poll_timeout(first), Some(second));
+    assert!(copies.take_time_waits(second).is_some());
+}
