@@ -15,6 +15,9 @@ use leasehold_tests::http::wait_for_metric;
 use leasehold_tests::{root, with_ipvs_and_nftables};
 
 const PORTS: u32 = 64_512;
+/// Steps of this size reach each port once, and spread the used ones evenly. In one block, they would
+/// make the kernel's short search for a free port fail long before all are used.
+const STRIDE: u32 = 39_871;
 
 /// For each family: the VIP, the real servers' network, and the director's address there.
 const FAMILIES: [(&str, &str, &str); 2] =
@@ -178,7 +181,7 @@ fn use_ports(site: &NatSite, ports: std::ops::Range<u32>) -> Result<()> {
         } else {
             "fd64::1"
         };
-        for port in ports.clone().map(|nth| 1024 + nth) {
+        for port in ports.clone().map(|nth| 1024 + nth * STRIDE % PORTS) {
             let original = format!("-s {client} -d {vip} -p tcp --sport {port} --dport 8080");
             let reply =
                 format!("-r {network}1 -q {own} --reply-port-src 80 --reply-port-dst {port}");
