@@ -70,12 +70,10 @@ impl ListedHosts {
 
     fn start(&mut self, host: usize) -> Result<()> {
         let program = match host {
-            WITNESS => Program::new(NAMES[host], "setpriv").args([
-                "--reuid=65534",
-                "--regid=65534",
-                "--clear-groups",
-                &self.binary,
-            ]),
+            // The nice value stands in for the unit's `CPUWeight=`. A guard ends a daemon that starves.
+            WITNESS => Program::new(NAMES[host], "nice")
+                .args(["-n", "-15", "setpriv", "--reuid=65534", "--regid=65534", "--clear-groups"])
+                .arg(&self.binary),
             _ => Program::new(NAMES[host], &self.binary),
         };
         let program = program.args(["run", "--cluster-file"]).arg(self.path(host, "cluster.toml"));
